@@ -12,6 +12,7 @@ from typing import Final
 
 from testkit.builders import node_for_runs, runtime_pod
 from testkit.kruntimes.virtual import VirtualCluster
+from testkit.kruntimes.virtual_guard import VirtualGuard, as_replica
 
 _PODS_ON_A_NODE: Final = 2
 _BOOT_SECONDS: Final = (14, 26)
@@ -30,14 +31,24 @@ class Pod:
 
 
 class Pool:
-    """Call `step` once a second."""
+    """Call `step` once a second. With a `guard`, a rollout leaves the old Pods to it."""
 
-    def __init__(self, cluster: VirtualCluster, replicas: int, slots: int, rng: Random, *, shows_cordons: bool) -> None:
+    def __init__(
+        self,
+        cluster: VirtualCluster,
+        replicas: int,
+        slots: int,
+        rng: Random,
+        *,
+        shows_cordons: bool,
+        guard: VirtualGuard | None = None,
+    ) -> None:
         self.pods: dict[str, Pod] = {}
         self.nodes: list[str] = []
         self.rng = rng
         self._harness = cluster.berth
         self._kruntimes = cluster.kruntimes
+        self._guard = guard
         self._replicas = replicas
         self._slots = slots
         self._shows_cordons = shows_cordons
@@ -61,7 +72,8 @@ class Pool:
     async def evict(self, node: str) -> None:
         """Delete the Node's Pods. The next step replaces them."""
         for pod in [pod for pod in self.pods.values() if pod.node == node]:
-            await self._remove(pod)
+            del self.pods[pod.name]
+            await self._harness.delete("Pod", pod.name)
 
     def scale_to(self, replicas: int) -> None:
         """Grow the pool."""
@@ -81,14 +93,17 @@ class Pool:
                 await self._harness.set_ready(pod.name, "True")
         await self._kruntimes.step()  # starts their runtimeds
         for name, runtimed in self._kruntimes.runtimeds.items():
-            runtimed.fails_runs = self.pods[name].is_broken
+            runtimed.fails_runs = name in self.pods and self.pods[name].is_broken
+        if self._guard:
+            await self._guard.step()
 
         new = [pod for pod in self.pods.values() if pod.version == self._version]
         old = [pod for pod in self.pods.values() if pod.version != self._version]
         least_available = self._replicas - self._replicas // 4
         spare = len(self.pods) - least_available - sum(not pod.is_ready for pod in new)
         for pod in sorted(old, key=lambda pod: pod.is_ready)[: max(spare, 0)]:
-            await self._remove(pod)
+            del self.pods[pod.name]
+            await (self._guard.release(pod.name) if self._guard else self._harness.delete("Pod", pod.name))
 
         most_pods = self._replicas + math.ceil(self._replicas / 4)
         for _ in range(min(self._replicas - len(new), most_pods - len(self.pods))):
@@ -98,10 +113,10 @@ class Pool:
 
     def _add_pod(self, ready_at: float) -> None:
         # Equal scores go to the first name, so the names are random, as those of a Deployment are.
-        name = f"python-{self.rng.getrandbits(40):010x}"
+        name = f"runtime-python-{self.rng.getrandbits(40):010x}"
         pod = Pod(name, self._free_node(), self._version, ready_at, is_broken=self._is_version_broken)
         self.pods[name] = pod
-        self._harness.put(runtime_pod(name, capacity={"runs": self._slots}, ready="False", node=pod.node))
+        self._harness.put(as_replica(runtime_pod(name, capacity={"runs": self._slots}, ready="False", node=pod.node)))
 
     def _free_node(self) -> str:
         pods_by_node = Counter(pod.node for pod in self.pods.values())
@@ -112,7 +127,3 @@ class Pool:
         self.nodes.append(node)
         self._harness.put(node_for_runs(node))
         return node
-
-    async def _remove(self, pod: Pod) -> None:
-        del self.pods[pod.name]
-        await self._harness.delete("Pod", pod.name)

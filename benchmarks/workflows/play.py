@@ -18,6 +18,7 @@ from testkit.kruntimes import manifests
 from testkit.kruntimes.controller import JSON
 from testkit.kruntimes.played import Kruntimes
 from testkit.kruntimes.virtual import virtual_cluster
+from testkit.kruntimes.virtual_guard import VirtualGuard
 
 _LONGEST_STEP_SECONDS: Final = 280
 _SESSION_SECONDS: Final = 600
@@ -27,7 +28,7 @@ _IDLE_SECONDS: Final = 120
 
 
 class Setup(NamedTuple):
-    """Without `moves`, each workspace stays where the hash has put it."""
+    """Without `moves`, each workspace stays where the hash has put it, and there is no guard, as without Berth."""
 
     pods: int
     slots: int
@@ -88,7 +89,8 @@ async def play(scenario: Scenario, setup: Setup) -> list[Workflow]:
     async with virtual_cluster(seed=setup.seed, kinds=kinds) as cluster:
         kruntimes = cluster.kruntimes
         replicas = round(setup.pods * scenario.initial_share)
-        pool = Pool(cluster, replicas, setup.slots, Random(f"pool {setup.seed}"), shows_cordons=True)
+        guard = VirtualGuard(cluster) if setup.moves else None
+        pool = Pool(cluster, replicas, setup.slots, Random(f"pool {setup.seed}"), shows_cordons=True, guard=guard)
         now = last_busy = 0
         while coming or (running and now < last_busy + _IDLE_SECONDS):
             if now == last_arrival // 3:

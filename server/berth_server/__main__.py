@@ -109,8 +109,8 @@ def drive(**flags: Any) -> None:
 def guard(**flags: Any) -> None:
     """Make evictions and rollouts wait for Runs.
 
-    This admission webhook closes a Runtime Pod to new Runs, and delays its removal until its tasks and sessions have
-    ended. The chart runs it with guard.enabled.
+    This admission webhook closes a Runtime Pod to new work, and delays its removal until its tasks, sessions and jobs
+    have ended. The chart runs it wherever Berth places Runs.
     """
     _require_uvloop()
     _end_at_once_on_signals()

@@ -16,6 +16,6 @@ shell commands. docs/contributing/testing.md lists the behaviours.
 - `controller`: the cache and the work queue on which all of them run.
 - `embedded_api`, `real_api`: the two API servers.
 - `kubelets`: starts and stops Runtime Pods on a real API server that has no Nodes.
-- `virtual`: runs Berth and kruntimes side by side on the virtual clock.
+- `virtual`: runs Berth and kruntimes side by side on the virtual clock. `virtual_guard` adds the real guard.
 - `stories`: plays Workflows under random faults.
 """

@@ -174,3 +174,19 @@ def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
     for rule in rendered["PrometheusRule"]["spec"]["groups"][0]["rules"]:
         section = rule["annotations"]["runbook"].partition("#")[2]
         assert rule["annotations"].get("runbook_url") == (f"{url}#{section}" if url else None)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "want_down"),
+    [
+        pytest.param(["1x60", "0x60"], False, id="one replica is enough"),
+        pytest.param(["1x56 0x4"], False, id="a restart"),
+        pytest.param(["0x60", "0x60"], True, id="not ready"),
+        pytest.param([], True, id="no Pods"),
+    ],
+)
+def test_a_guard_that_is_down(chart, tmp_path, replicas, want_down):
+    series = {f'berth_guard_ready{{pod="{number}"}}': values for number, values in enumerate(replicas)}
+    judged(
+        chart, tmp_path, HEALTHY | series, {"BerthGuardIsDown"} if want_down else set(), {"guard": {"enabled": True}}
+    )

@@ -7,11 +7,11 @@ import pytest
 from berth.cli.doctor.findings import State
 from berth_server.app.doctor import examine
 from berth_server.app.errors import StartError
-from berth_server.app.other_schedulers import KRUNTIMES_LEASE
 from berth_server.app.wiring import build_parts
 from berth_server.config.file import Config
 from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
+from berth_server.kube.election.lease import KRUNTIMES_LEASE
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import PATIENCE, serving, until
 from testkit.cluster.kruntimes import (

@@ -1,12 +1,16 @@
 """The chart's guard as two processes with only its own rights, beside the real controllers and kubectl."""
 
 import asyncio
+import os
+import signal
+from collections import Counter
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from itertools import count
 from math import inf
 from random import Random
 
+import aiohttp
 import pytest
 
 from berth_server.api.ports import KubeError, ThrottledError
@@ -15,7 +19,9 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.kube.client.connection import MERGE_PATCH
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
+from testkit.chart.rendering import CHART
 from testkit.cluster import runtime
+from testkit.cluster.admission import CONFIGURATIONS
 from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.controllers import OWN_ACCOUNTS, controlling
 from testkit.cluster.guard import NAME, guarding
@@ -24,7 +30,7 @@ from testkit.cluster.processes import Cluster, Process
 from testkit.cluster.terminal import Terminal
 from testkit.e2e.process import ANY_PORT, COMMAND
 from testkit.files import markdown
-from testkit.kruntimes.manifests import job, workflow_run
+from testkit.kruntimes.manifests import job, session, task, workflow_run
 from testkit.kruntimes.real_api import install_controller_crds
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -34,6 +40,8 @@ LOAD = PODS * runtime.SLOTS + 1
 IS_TERMINATING = "jsonpath={.metadata.deletionTimestamp}"
 IS_TAKEN_OVER = f"jsonpath={{.metadata.ownerReferences[?(@.controller==true)].name}}={NAME}"
 DRAIN, _, ROLL_OUT, SHRINK, *_ = markdown.examples("tasks/change-a-runtime", "sh")
+TURN_OFF = f"helm upgrade berth {CHART} -n {NAMESPACE} --set guard.enabled=false"
+UNINSTALL = f"helm uninstall berth -n {NAMESPACE}"
 
 
 @dataclass
@@ -42,6 +50,7 @@ class Stage:
 
     cluster: Cluster
     pool: runtime.Pool
+    server: Process
     replicas: list[Process]
     terminal: Terminal
     rng: Random
@@ -60,14 +69,42 @@ class Stage:
         await self.until(running.done)
         return running.result()
 
+    async def submit_mixed_work(self):
+        """Keep two tasks, two Workflows and a session going."""
+        kruntimes = self.pool.kruntimes
+        workflows = count()
+        while True:
+            number = next(self.numbers)
+            sessions = [name for name in self.pool.unfinished if name.startswith("session")]
+            if sum(name.startswith("task") for name in self.pool.unfinished) < 2:
+                await self.pool.submit(f"task-{number}", self.rng.uniform(2, 6))
+            if len(kruntimes.unfinished("WorkflowRun")) < 2:
+                steps = [self.rng.randint(1, 4) for _ in range(3)]
+                first = job(*steps, runtime=runtime.NAME)
+                second = job(1, 1, needs=["a"], runtime=runtime.NAME)
+                await kruntimes.create(workflow_run(f"ci-{next(workflows)}", a=first, b=second))
+            if not sessions:
+                await kruntimes.create(session(f"session-{number}", runtime=runtime.NAME, lease_seconds=8))
+            await asyncio.sleep(1)
+
     async def fill_for_good(self):
         for number in range(PODS):
             await self.pool.submit(f"endless-{number}", inf)
         await self.until(lambda: len(self.pool.running) == PODS, runs=0)
 
-    async def evict(self, pod, **options):
-        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}, "deleteOptions": options}
-        await self.pool.api.send("POST", path_of("Pod", DATA, pod) + "/eviction", eviction)
+    async def evict(self, pod, namespace=DATA):
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+        await self.pool.api.send("POST", path_of("Pod", namespace, pod) + "/eviction", eviction)
+
+    async def release_one(self):
+        """Shrink the Runtime while all its Pods are busy, and return the Pod that the guard takes over."""
+        await self.fill_for_good()
+        await self.terminal.output(SHRINK)
+        while not (released := await self.marked()):
+            await self.pool.step()
+        (name,) = released
+        await self.terminal.output(f"kubectl -n {DATA} wait pod {name} --for '{IS_TAKEN_OVER}'")
+        return name
 
     async def living(self):
         pods = (await self.pool.api.send("GET", path_of("Pod", DATA)))["items"]
@@ -80,7 +117,7 @@ class Stage:
 
 @pytest.fixture
 def longest_wait():
-    return "5m"
+    return ""
 
 
 @pytest.fixture
@@ -90,9 +127,8 @@ async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
     cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": DATA}})
     cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "worker-1"}})
     cluster.call("POST", runtime.RUNTIME.rpartition("/")[0], runtime.manifest(image="v1", replicas=PODS))
-    values = {"kinds": {"run": {"mode": "schedule"}}, "guard": {"enabled": True, "timeout": longest_wait}}
-    chart.install(cluster.kubeconfig(), NAMESPACE, values | {"guard": {"enabled": False}})  # a revision to roll back to
-    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, values)
+    chart.install(cluster.kubeconfig(), NAMESPACE, {"guard": {"enabled": False}})  # a revision to roll back to
+    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, {"guard": {"timeout": longest_wait}})
     write_server_files(rendered, tmp_path)
     source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
@@ -104,7 +140,7 @@ async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
         replicas = stack.enter_context(guarding(cluster, rendered, tmp_path))
         stack.enter_context(controlling(cluster, "deployment", "replicaset", "garbage-collector", flags=OWN_ACCOUNTS))
         async with admin(cluster) as api, runtime.watched_pool(api) as pool:
-            made = Stage(cluster, pool, replicas, Terminal(cluster, tmp_path), Random(seed))
+            made = Stage(cluster, pool, server, replicas, Terminal(cluster, tmp_path), Random(seed))
             pool.kubelets.node = "worker-1"
             await made.until(lambda: len(pool.ready) == PODS, runs=0)
             pool.kubelets.node = "worker-2"
@@ -127,7 +163,6 @@ async def test_a_rollout_and_a_scale_down_fail_no_run(stage):
     assert not await stage.marked()
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the guard closes a Pod to a job's next step")
 async def test_a_workflow_finishes_across_a_rollout(stage):
     kruntimes = stage.pool.kruntimes
     await kruntimes.create(workflow_run("ci", build=job(8, 1, 1, runtime=runtime.NAME)))
@@ -135,6 +170,57 @@ async def test_a_workflow_finishes_across_a_rollout(stage):
     await stage.terminal.output(ROLL_OUT)
     await stage.until(lambda: not kruntimes.unfinished("WorkflowRun") or "v1" not in stage.pool.pods.values(), runs=0)
     assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+
+
+async def drain(stage):
+    await stage.terminal.output(DRAIN)
+
+
+async def roll_out(stage):
+    await stage.terminal.output(ROLL_OUT)
+    while "v1" in stage.pool.pods.values():
+        await stage.pool.step()
+
+
+async def scale_down(stage):
+    await stage.terminal.output(SHRINK)
+    while len(stage.pool.pods) == PODS:
+        await stage.pool.step()
+
+
+async def upgrade_the_nodes(stage):
+    """Each drain also restarts Berth, and one replica of the guard."""
+    for number, replica in enumerate(stage.replicas, start=1):
+        stage.pool.kubelets.node = f"worker-{number + 1}"
+        stage.cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": stage.pool.kubelets.node}})
+        draining = asyncio.create_task(stage.terminal.output(DRAIN.replace("worker-1", f"worker-{number}")))
+        await asyncio.sleep(stage.rng.uniform(0, 5))
+        for process in (stage.server, replica):
+            os.kill(process.pid, signal.SIGTERM)
+            await asyncio.to_thread(process.wait, 60)
+            process.kill()
+            process.start()
+        await draining
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    "disrupt",
+    [roll_out, *(pytest.param(each, marks=pytest.mark.slow) for each in (drain, scale_down, upgrade_the_nodes))],
+)
+async def test_no_task_session_or_workflow_fails_or_hangs(stage, disrupt):
+    kruntimes = stage.pool.kruntimes
+    submitting = asyncio.create_task(stage.submit_mixed_work())
+    await stage.until(lambda: kruntimes.phases("WorkflowRun").get("ci-0") == "Succeeded", runs=0)
+    await disrupt(stage)
+    submitting.cancel()
+
+    async with asyncio.timeout(120):
+        await stage.until(lambda: not kruntimes.unfinished() and not kruntimes.unfinished("WorkflowRun"), runs=0)
+    phases = kruntimes.phases() | kruntimes.phases("WorkflowRun")
+    ends = {(name.partition("-")[0], phase) for name, phase in phases.items()}
+    assert ends == {("task", "Succeeded"), ("ci", "Succeeded"), ("session", "Timeout")}  # a session ends by its lease
+    assert not kruntimes.journal.missed_files
 
 
 async def test_a_replica_set_goes_on_after_it_has_deleted_an_idle_pod(stage):
@@ -145,29 +231,89 @@ async def test_a_replica_set_goes_on_after_it_has_deleted_an_idle_pod(stage):
 
 
 async def test_a_released_pod_stops_no_drain_and_goes_only_with_the_guard(stage):
-    """No hook runs in a rollback, and `helm uninstall` and Argo CD delete the webhooks in the same way."""
-    pool = stage.pool
-    await stage.fill_for_good()
-    await stage.terminal.output(SHRINK)
-    while not (released := await stage.marked()):
-        await pool.step()
-    (name,) = released
-    await stage.terminal.output(f"kubectl -n {DATA} wait pod {name} --for '{IS_TAKEN_OVER}'")
+    """No hook runs in a rollback."""
+    released = await stage.release_one()
     await stage.terminal.output("kubectl drain worker-1 --dry-run=server --timeout=60s")
 
     await stage.terminal.output(f"kubectl -n {DATA} delete deployment runtime-python --cascade=foreground --wait=false")
     await stage.terminal.output(f"kubectl -n {DATA} wait pods -l pod-template-hash --for {IS_TERMINATING}")
-    assert await stage.living() == released
+    assert await stage.living() == {released}
 
     await stage.terminal.output(f"helm rollback berth 1 -n {NAMESPACE}")
     await stage.terminal.output(f"kubectl -n {DATA} wait pods --all --for {IS_TERMINATING} --timeout=90s")
+
+
+@pytest.mark.parametrize("removal", [TURN_OFF, UNINSTALL], ids=["turned off", "uninstalled"])
+async def test_helm_removes_no_guard_that_empties_a_busy_pod_unless_told_to(stage, removal):
+    released = await stage.release_one()
+    objects = f"kubectl -n {NAMESPACE} get all,configmaps,validatingwebhookconfigurations,clusterroles -o name"
+    before = await stage.terminal.output(objects)
+    refused = await stage.terminal.run(removal)
+    assert refused.returncode
+    assert f"{DATA}/{released}. Try again when they have gone, or add --no-hooks" in refused.stderr
+    assert await stage.terminal.output(objects) == before
+    assert released in await stage.living()
+
+    await stage.terminal.output(f"{removal} --no-hooks")
+    assert NAME not in await stage.terminal.output(objects.replace("all,", "statefulsets,"))
+
+
+@pytest.mark.parametrize("removal", [TURN_OFF, UNINSTALL], ids=["turned off", "uninstalled"])
+@pytest.mark.parametrize("ending", ["the Pod has gone", "the guard is down"])
+async def test_a_refused_removal_of_the_guard_can_be_repeated(stage, removal, ending):
+    released = await stage.release_one()
+    assert (await stage.terminal.run(removal)).returncode
+    if ending == "the guard is down":
+        for replica in stage.replicas:
+            replica.kill()
+    else:
+        for run in stage.pool.running:
+            await stage.pool.cancel(run)
+        await stage.until(lambda: released in stage.pool.removed, runs=0)
+    await stage.terminal.output(removal)
+
+
+async def test_a_release_can_be_kept_after_a_refused_uninstall(stage):
+    await stage.release_one()
+    assert (await stage.terminal.run(UNINSTALL)).returncode
+    stage.cluster.call("DELETE", f"{CONFIGURATIONS}/{NAME}")  # Helm cannot undo how this test has routed the webhooks
+    await stage.terminal.output(f"helm rollback berth 2 -n {NAMESPACE}")
+    assert "STATUS: deployed" in await stage.terminal.output(f"helm status berth -n {NAMESPACE}")
+
+
+async def test_the_token_is_not_enough_to_have_a_pod_deleted(stage):
+    configuration = stage.cluster.call("GET", f"{CONFIGURATIONS}/{NAME}")
+    url = configuration["webhooks"][0]["clientConfig"]["url"]
+    request = {"uid": "1", "operation": "DELETE", "resource": {"resource": "pods"}, "namespace": DATA}
+    request["userInfo"] = {"username": "system:serviceaccount:kube-system:replicaset-controller"}
+    async with aiohttp.ClientSession() as http:
+        for pod in stage.pool.pods:
+            answer = await http.post(url, json={"request": request | {"name": pod}}, ssl=False)
+            assert "has no ReplicaSet with more Pods" in await answer.text()
+    assert not await stage.marked()
+
+
+async def test_no_busy_pod_passes_when_200_are_evicted_at_once(stage):
+    api = stage.pool.api
+    names = [f"runtime-many-{number}" for number in range(200)]
+    for name in names:  # in another namespace than the played kruntimes
+        metadata = {"namespace": "default", "name": name}
+        labels = {"runtime": "many", "app": "kruntimes-many", "pod-template-hash": "h"}
+        spec = {"nodeName": "worker-1", "containers": [{"name": "c", "image": "c"}]}
+        await api.send("POST", path_of("Pod", "default"), {"metadata": metadata | {"labels": labels}, "spec": spec})
+        await api.patch("Pod", "default", name, {"status": {"phase": "Running"}})
+        await api.create(task(name, "sleep 1", runtime="many") | {"metadata": metadata})
+        await api.patch("Run", "default", name, {"status": {"phase": "Running", "assignedPod": name}})
+
+    outcomes = await asyncio.gather(*(stage.evict(name, "default") for name in names), return_exceptions=True)
+    assert Counter(map(type, outcomes)) == {ThrottledError: len(names)}
 
 
 @pytest.mark.parametrize("longest_wait", ["3s"])
 async def test_a_run_beyond_the_timeout_is_lost_and_reported_once(stage):
     await stage.fill_for_good()
     pod = min(stage.pool.pods)
-    with pytest.raises(ThrottledError, match=r"still has 1 Run: endless-\d\. .* or in 3s"):
+    with pytest.raises(ThrottledError, match=r"still has 1 Run: endless-\d\. .* or in [23]s"):
         await stage.evict(pod)
     await asyncio.sleep(3)
     await stage.evict(pod)
@@ -219,6 +365,8 @@ async def test_no_workspace_is_bound_to_a_leaving_pod(stage):
     with pytest.raises(ThrottledError):
         await stage.evict(leaving)
 
+    while "WaitingForRuns" not in [event["reason"] for event in await events_of(api, DATA)]:
+        await stage.pool.step()  # until the guard's watch shows the mark
     with pytest.raises(ThrottledError, match="a workspace would be lost"):
         await bind("new", leaving)
     await bind("new", staying)

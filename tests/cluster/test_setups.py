@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from berth_server.app.doctor import KRUNTIMES_LEASE
+from berth_server.kube.election.lease import KRUNTIMES_LEASE
 from testkit.chart.alerts import continued, judged, scrape
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.chart.setups import FILES, PAGE

@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 import pytest_asyncio
 
-from testkit.kruntimes.manifests import runtime, task
+from testkit.kruntimes.manifests import job, runtime, task, workflow_run
 from testkit.kruntimes.played import Kruntimes
 from testkit.kruntimes.real_api import CONTROLLER_CRDS, playing
 from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
@@ -45,6 +45,22 @@ class Pool:
             if len(self.kruntimes.unfinished() - set(self.lost)) <= PODS * SLOTS:
                 await self.kruntimes.create(task(secrets.token_hex(4), f"sleep {RUN_SECONDS}", runtime="bash"))
             await asyncio.sleep(0.3)
+
+    async def start_workflow(self, name: str) -> None:
+        """Return once the first step of its first job runs."""
+        jobs = {"build": job(15, 2, 2, runtime="bash"), "test": job(2, 2, needs=["build"], runtime="bash")}
+        await self.kruntimes.create(workflow_run(name, **jobs))
+
+        async def check() -> None:
+            assert any(run.startswith(name) for run in self.kruntimes.executing())
+
+        await eventually(check)
+
+    async def until_succeeded(self, workflow: str) -> None:
+        async def check() -> None:
+            assert self.kruntimes.phases("WorkflowRun")[workflow] == "Succeeded"
+
+        await eventually(check)
 
     async def until_whole(self, without=()) -> None:
         """Wait until the pool has only its replicas, all open and none among `without`."""
@@ -108,9 +124,11 @@ async def test_install() -> None:
 async def test_a_rollout_fails_no_run_although_replicas_are_killed(release: Release, pool: Pool) -> None:
     await pool.until_busy()
     old_pods = set(pool.pods)
+    await pool.start_workflow("rolled")
     await kill_a_replica_and_the_leader(release)
     await roll_out()
     await pool.until_whole(without=old_pods)
+    await pool.until_succeeded("rolled")
     assert not pool.lost
     assert "still has" in await sh("kubectl -n data get events --field-selector reason=WaitingForRuns")
 
@@ -119,12 +137,14 @@ async def test_an_eviction_fails_no_run_although_replicas_are_killed(release: Re
     await until_doctor_reaches_both_replicas()
     await pool.until_busy()
     old_pods = set(pool.pods)
+    await pool.start_workflow("drained")
     await kill_a_replica_and_the_leader(release)
     # The cluster has one Node, which the killed containers need no scheduler to return to.
     output = await sh("kubectl drain $(kubectl get nodes -o name) --pod-selector app=kruntimes-bash")
     await sh("kubectl uncordon $(kubectl get nodes -o name)")
-    assert "It gets no new Run" in output
+    assert "It gets no new work" in output
     await pool.until_whole(without=old_pods)
+    await pool.until_succeeded("drained")
     assert not pool.lost
 
 
@@ -133,14 +153,16 @@ async def test_an_eviction_fails_no_run_although_replicas_are_killed(release: Re
     [f"{INSTALL} --set guard.enabled=false", f"helm uninstall berth -n {NAMESPACE} {WAIT}"],
     ids=["turned off", "uninstalled"],
 )
-async def test_no_marked_or_ownerless_pod_is_left_in_the_middle_of_a_rollout(pool: Pool, removal: str) -> None:
+async def test_the_guard_is_removed_only_once_that_fails_no_run(pool: Pool, removal: str) -> None:
     await sh(INSTALL)
     await until_doctor_reaches_both_replicas()
     await pool.until_busy()
     old_pods = set(pool.pods)
     await roll_out()
     await until_prints("kubectl -n data get pods -o yaml", "berth.dev/leaving")
-    await sh(removal)
+    assert "or add --no-hooks to go on regardless" in await sh(f"{removal} 2>&1 || true")
     await pool.until_whole(without=old_pods)
+    await sh(removal)
+    assert not pool.lost
     kinds = "validatingwebhookconfigurations,validatingadmissionpolicies,clusterroles,serviceaccounts,jobs"
     assert "berth-guard" not in await sh(f"kubectl -n {NAMESPACE} get {kinds}")

@@ -1,5 +1,6 @@
 """The driver and an external gRPC client race on one cluster without violating any invariant."""
 
+import asyncio
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -220,7 +221,10 @@ async def follow(client: Client, seed: int) -> int:
             assert not chosen
             continue
         assert chosen == f"{result.reservation.candidate.name} {result.reservation.candidate.uid}"
-        assert await client.bind(await client.reserve(item, chosen))
+        binding = asyncio.create_task(client.bind(await client.reserve(item, chosen)))
+        while not (await asyncio.wait([binding], timeout=0.01))[0]:
+            twin.pump()  # the bind waits until the watch shows a workspace that it has moved
+        assert binding.result()
         twin.pump()
     assert twin.placements() == alone.placements()
     assert not client.heard

@@ -167,6 +167,14 @@ groups:
         expr: max(increase(berth_guard_lost_runs_total{job="berth-guard",namespace="berth"}[30m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A Runtime Pod was removed with Runs that had outlasted the guard's timeout.
-          description: "`kubectl get events -A --field-selector reason=RunsLost` names the Runs. Raise guard.timeout above your longest task."
+          summary: A Runtime Pod was removed with Runs, or in the middle of a job.
+          description: "`kubectl get events -A --field-selector reason=RunsLost` names the Runs. If they have outlasted the timeout, raise guard.timeout."
           runbook: docs/tasks/alerts.md#berthguardlostruns
+      - alert: BerthGuardIsDown
+        expr: (sum(berth_guard_ready{job="berth-guard",namespace="berth"}) or vector(0)) < 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No replica of Berth's guard is ready.
+          description: A drain or a rollout now fails the Runs of the Pods that it removes. Check the guard's StatefulSet and its logs.
+          runbook: docs/tasks/alerts.md#berthguardisdown

@@ -7,7 +7,6 @@ import click
 from kubernetes_asyncio.client import CoreV1Api
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.app.cluster_access import user_agent
 from berth_server.app.errors import StartError
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
@@ -18,6 +17,7 @@ from berth_server.kube.client.connection import MERGE_PATCH, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.library import LibraryClient
 from berth_server.objects.followed import Api
+from berth_server.objects.installed import user_agent
 
 _NODES: Final = Api(NODE, plural="nodes", namespaced=False)
 _PASSES: Final = 5

@@ -9,7 +9,12 @@ class GuardMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.lost_runs = Counter(
             "berth_guard_lost_runs_total",
-            "Tasks and sessions whose Runtime Pod was removed after the guard's timeout. Only the guard has it.",
+            "Tasks, sessions and next steps of jobs whose Runtime Pod was removed under them. Only the guard has it.",
+            registry=registry,
+        )
+        self.ready = Gauge(
+            "berth_guard_ready",
+            "1 once this replica has listed the Runtime Pods and their work. Only the guard has it.",
             registry=registry,
         )
         self.marked_pods = Gauge(

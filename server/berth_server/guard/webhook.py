@@ -1,4 +1,4 @@
-"""Answers the API server's AdmissionReviews over HTTP. Whatever cannot be decided is allowed.
+"""Answers the API server's AdmissionReviews over HTTP.
 
 An API server sends no client certificate by default. So the webhook's path is a secret token, which the chart also
 writes into the webhook configuration.
@@ -13,18 +13,15 @@ from typing import Annotated, Any, Final
 import msgspec
 from aiohttp import web
 
-from berth_server.api.ports import KubeError, NotFoundError
-from berth_server.guard.admission import Admission
+from berth_server.guard.admission import ANSWER_SECONDS, Admission
+from berth_server.guard.marking import Removal
 from berth_server.kinds.run.objects import WorkspaceStatus
-from berth_server.observability.logging import Log
 
 PROBE_ANSWER: Final = "the guard has received the probe"
 """The refusal of the dry run by which `doctor` finds out whether the API server reaches a replica."""
 MAX_REVIEW_BYTES: Final = 4 * 2**20
 """A review has up to two objects, and etcd stores at most 1.5 MiB for each."""
 _REPLICA_SETS: Final = "system:serviceaccount:kube-system:replicaset-controller"
-_ANSWER_SECONDS: Final = 4.5
-"""The API server waits for 5 s."""
 
 _Name = Annotated[str, msgspec.Meta(pattern=r"\A([a-z0-9][-.a-z0-9]{0,252})?\Z")]
 
@@ -78,13 +75,10 @@ class _Review(msgspec.Struct):
 class Webhook:
     """The handler of the listener. `token` returns the secret, and `is_ready` whether the watches have started."""
 
-    def __init__(
-        self, admission: Admission, token: Callable[[], bytes], is_ready: Callable[[], bool], log: Log
-    ) -> None:
+    def __init__(self, admission: Admission, token: Callable[[], bytes], is_ready: Callable[[], bool]) -> None:
         self._admission = admission
         self._token = token
         self._is_ready = is_ready
-        self._log = log
 
     async def __call__(self, call: web.BaseRequest) -> web.StreamResponse:
         """Answer one HTTP request. The body is read only if the path has the token."""
@@ -96,39 +90,30 @@ class Webhook:
         if (call.content_length or 0) > MAX_REVIEW_BYTES:
             return _too_large()
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with asyncio.timeout(ANSWER_SECONDS):
                 body = await call.clone(client_max_size=MAX_REVIEW_BYTES).read()
             request = msgspec.json.decode(body, type=_Review).request
         except web.HTTPRequestEntityTooLarge:
             return _too_large()
         except (ValueError, RecursionError, TimeoutError) as error:
             return web.Response(status=HTTPStatus.BAD_REQUEST, text=f"not an AdmissionReview: {error}\n")
-        return web.json_response(_review_of(request.uid, await self._decide_in_time(request)))
-
-    async def _decide_in_time(self, request: _Request) -> str:
-        try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
-                return await self._decide(request)
-        except NotFoundError:
-            return ""
-        except (KubeError, TimeoutError) as error:
-            cause = str(error) or "the API server has not answered in time"
-            self._log.warning("allowed a request unchecked", error=cause, object=f"{request.namespace}/{request.name}")
-            return ""
+        return web.json_response(_review_of(request.uid, await self._decide(request)))
 
     async def _decide(self, request: _Request) -> str:
         """Return why the request is refused, or "". The chart selects the same requests, to spare the others a call."""
         target = request.operation, request.resource.resource, request.sub_resource
-        if not (self._is_ready() and request.namespace and request.name):
+        if not (request.namespace and request.name):
             return ""
         if request.is_dry_run:
-            return PROBE_ANSWER if target == ("CREATE", "leases", "") else ""
+            return PROBE_ANSWER if target == ("CREATE", "leases", "") and self._is_ready() else ""
 
         if target == ("CREATE", "pods", "eviction"):
-            return await self._admission.review_removal(request.namespace, request.name, is_eviction=True)
+            return await self._admission.review_removal(Removal(request.namespace, request.name, is_eviction=True))
         # Other deleters mean it, and some never try again.
         if target == ("DELETE", "pods", "") and request.user_info.username == _REPLICA_SETS:
-            return await self._admission.review_removal(request.namespace, request.name, is_eviction=False)
+            return await self._admission.review_removal(Removal(request.namespace, request.name, is_eviction=False))
+        if target == ("CREATE", "configmaps", ""):  # the chart's hook, before Helm removes the guard
+            return await self._admission.review_own_removal()
         if target == ("UPDATE", "persistentworkspaces", "status") and request.object and request.old_object:
             pod_name = request.object.bound_pod
             if pod_name and pod_name != request.old_object.bound_pod:

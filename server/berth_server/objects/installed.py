@@ -18,3 +18,8 @@ def entry_points(*, group: str) -> "EntryPoints":
     from importlib import metadata  # noqa: PLC0415
 
     return metadata.entry_points(group=group)
+
+
+def user_agent() -> str:
+    """Return the User-Agent of the server's requests."""
+    return f"berth-server/{version_of('berth-scheduler')}"

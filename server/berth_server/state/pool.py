@@ -29,6 +29,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.frozen import Frozen, Mutable
+from berth_server.objects.item import SLOTS
 from berth_server.objects.quantity import MAX_UNITS
 
 Int64s = NDArray[np.int64]
@@ -38,6 +39,7 @@ Array = TypeVar("Array", NDArray[np.uint8], Int64s)
 T = TypeVar("T")
 _LOG_BOUND = 4096
 """The log of changed rows is emptied at this length."""
+_LEAVING_ROWS = "leaving rows"
 MAX_IMAGE_FACETS = 256
 """The most results that `Pool.image_facet` caches."""
 _epochs = count(1)
@@ -152,7 +154,7 @@ class Pool(Mutable):
         self._write_row(candidate.name)
 
     def _forget_outdated_caches(self, before: Candidate, after: Candidate) -> None:
-        if before.capacity != after.capacity:
+        if before.capacity != after.capacity or before.leaves_by != after.leaves_by:
             self._forget_capacity_caches()
         if before.traits != after.traits:
             self.forget_facets()
@@ -194,6 +196,25 @@ class Pool(Mutable):
         """Return the current candidates in row order."""
         self.columns()  # rebuilds `_candidates` if the layout has changed
         return self._candidates
+
+    def leaving_rows(self) -> NDArray[np.intp]:
+        """Return the rows of the Runtime Pods that the guard is emptying."""
+        candidates = self.candidates()  # a new layout resets the facets
+        rows: NDArray[np.intp] | None = self.facets.get(_LEAVING_ROWS)
+        if rows is None:
+            rows = np.flatnonzero([candidate.leaves_by is not None for candidate in candidates])
+            self.facets[_LEAVING_ROWS] = rows
+        return rows
+
+    def open_capacity(self, resource: str) -> Int64s:
+        """Return `Candidate.open_capacity` of one resource for each row, or NOT_ADVERTISED."""
+        columns = self.columns()
+        if resource not in columns.resources:
+            return np.full(len(columns), NOT_ADVERTISED, np.int64)
+        capacity: Int64s = columns.capacity[columns.resources[resource]].copy()
+        if resource == SLOTS:
+            capacity[self.leaving_rows()] = 0
+        return capacity
 
     def snapshot(self) -> "Pool":
         """Return a read-only copy of the current columns and candidates, which stays valid across an await."""

@@ -8,10 +8,11 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.app.leadership import Candidacy
 from berth_server.app.other_berths import OtherBerths
-from berth_server.app.other_schedulers import KRUNTIMES_LEASE, FoundLeases, KruntimesSchedulerWatch
+from berth_server.app.other_schedulers import FoundLeases, KruntimesSchedulerWatch
 from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaseRecord
 from berth_server.kube.election.elector import Elector
+from berth_server.kube.election.lease import KRUNTIMES_LEASE
 from testkit.builders import ago
 from testkit.fakes.lease import FakeLease
 from testkit.groups.group_objects import stage

@@ -28,8 +28,8 @@ def cluster(tmp_path: Path) -> Cluster:
 def test_tables(cluster: Cluster) -> None:
     """The best candidate comes first. Plugins that pass all candidates, or score all 0, appear only in the heading."""
     silent = (
-        "WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity, SessionIsolation, RuntimePodStandingReservations, "
-        "FailingPodPause"
+        "LeavingPods, WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
+        "RuntimePodStandingReservations, FailingPodPause"
     )
     assert cluster.ask("explain", "train").stdout.splitlines()[3:] == [
         f"Filters (ok for all: {silent})",
@@ -53,7 +53,7 @@ def test_tables(cluster: Cluster) -> None:
 def test_wide_and_limited(cluster: Cluster) -> None:
     """`-o wide` shows a column for every plugin, and `--limit` reports how many candidates are shown."""
     lines = cluster.ask("explain", "train", "-o", "wide", "--limit", "1").stdout.splitlines()
-    assert (lines[5].split(), lines[-1]) == (["p2", *["ok"] * 7], "Showing 1 of 3 candidates; see --limit.")
+    assert (lines[5].split(), lines[-1]) == (["p2", *["ok"] * 8], "Showing 1 of 3 candidates; see --limit.")
 
 
 def test_an_assigned_item_has_no_matrices(cluster: Cluster) -> None:
@@ -64,7 +64,7 @@ def test_an_assigned_item_has_no_matrices(cluster: Cluster) -> None:
 def test_the_page_is_self_contained(cluster: Cluster) -> None:
     """The page has every cell and the rejection details, and loads no external resources."""
     page = cluster.ask("explain", "train", "--html").stdout
-    assert page.count("<td") == 3 * 7 + 2 * 2 + 2 * 3
+    assert page.count("<td") == 3 * 8 + 2 * 2 + 2 * 3
     assert "InsufficientCapacity<small>gpu: needs 2, 1 free</small>" in page
     assert "p2 <mark>chosen</mark>" in page
     assert not re.search(r"src=|href=|url\(|@import|<script", page)

@@ -44,11 +44,17 @@ ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
         pytest.param([ABANDONED], "get runtimes", "py 1/1", id="an abandoned eviction, without a guard"),
         pytest.param([LEAVING], "describe runtimepod/p2", "State: Leaving Next step: Wait", id="leaving, in time"),
         pytest.param([OVERDUE], "describe runtimepod/p2", "p2 -n ns berth.dev/leaving-", id="leaving, overdue"),
+        pytest.param(
+            [LEAVING, run(), run("b", on=LEAVING), run("c", on=LEAVING)],
+            "why a",
+            "1 RuntimePodLeaving",
+            id="a full leaving Pod",
+        ),
         pytest.param([LEAVING, run()], "why a", "Leaving, and closed to new Runs", id="only a leaving Pod"),
         pytest.param(
             [LEAVING, run(on=LEAVING, phase="Running")],
             "simulate --drain candidate/p2",
-            "already leaving, and the guard waits for its tasks and sessions until 2099-01-01T00:00:00Z",
+            "already leaving, and the guard waits for its work until 2099-01-01T00:00:00Z",
             id="the drain of a leaving Pod",
         ),
         pytest.param(UNCLAIMED, "why a", "has not claimed it for 5m", id="unclaimed"),

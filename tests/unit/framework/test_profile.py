@@ -22,6 +22,7 @@ def test_every_plugin_as_it_comes() -> None:
     """By default all plugins are enabled, in registry order, with their default weights and arguments."""
     profile = build("default", (), PLUGINS)
     assert [plugin.NAME for plugin in profile.filters] == [
+        "LeavingPods",
         "RuntimePodAvailability",
         "WorkspacePlacement",
         "RunAffinity",
@@ -42,6 +43,7 @@ def test_reasons_stand_in_filter_chain_order() -> None:
     """This is also the order of the codes and of the reasons in a diagnosis. Each reason has queueing hints."""
     profile = build("default", (), PLUGINS)
     assert [reason for _, reason in profile.reasons] == [
+        "RuntimePodLeaving",
         "RuntimePodTerminating",
         "RuntimePodNotReady",
         "StaleHeartbeat",
@@ -79,6 +81,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         PLUGINS,
     )
     assert [plugin.NAME for plugin in profile.filters] == [
+        "LeavingPods",
         "RuntimePodAvailability",
         "WorkspacePlacement",
         "RunAffinity",
@@ -97,8 +100,8 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
     [
         pytest.param(
             choice("LeastLoded"),
-            f"{PATH}: unknown plugin 'LeastLoded'; known plugins: RuntimePodAvailability, WorkspacePlacement, "
-            "RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
+            f"{PATH}: unknown plugin 'LeastLoded'; known plugins: LeavingPods, RuntimePodAvailability, "
+            "WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
             "RuntimePodStandingReservations, FailingPodPause, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),

@@ -83,7 +83,7 @@ class _PackedPod:
     __slots__ = ("_capacity", "_has_effects", "_runs", "free")
 
     def __init__(self, pod: Candidate) -> None:
-        self._capacity = pod.capacity or {SLOTS: 0}
+        self._capacity = pod.open_capacity or {SLOTS: 0}
         self.free = {SLOTS: self._capacity[SLOTS]}
         """Only of the resources in use, because a Pod may offer thousands."""
         self._runs: list[Item] = []

@@ -40,7 +40,7 @@ def use_of(state: ClusterState, pod: Candidate) -> PodUse:
     used = {}
     kept = {}
     free = {}
-    for resource, capacity in (pod.capacity or {}).items():
+    for resource, capacity in (pod.open_capacity or {}).items():
         by_runs = min(requested.get(resource, 0), MAX_UNITS)  # the ledger's exact sum may exceed an int64
         unused = 0 if has_session else max(capacity - by_runs, 0)
         if amount := min(to_keep[resource], unused):

@@ -203,7 +203,7 @@ class Editor:
         """Return the first healthy worker with the most common capacity, for a request that names none to copy."""
         pool = self._fork.pools[self._pool_to_extend(change)]
         models = self._best_models(change.what, pool.candidates())
-        capacities = [frozenset((candidate.capacity or {}).items()) for candidate in models]
+        capacities = [frozenset((candidate.open_capacity or {}).items()) for candidate in models]
         most_common_capacity, _count = Counter(capacities).most_common(1)[0]
         return models[capacities.index(most_common_capacity)]
 

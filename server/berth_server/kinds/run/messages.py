@@ -40,6 +40,7 @@ UNAVAILABLE: Final = (
 
 REMEDIES: Final = {
     standing.REASON: standing.REMEDY,
+    "RuntimePodLeaving": "a replacement for a leaving Runtime Pod",
     "RuntimePodTerminating": "a replacement for a terminating Runtime Pod",
     "RuntimePodNotReady": "an unready Runtime Pod becoming ready",
     "StaleHeartbeat": "a fresh heartbeat from a stale Runtime Pod (check its runtimed)",

@@ -61,7 +61,7 @@ class WorkspaceHistory(KindHistory):
 
     @override
     def related_created(self, state: ClusterState, related: Related) -> None:
-        if related.kind == PersistentWorkspace.kind and related.value.may_move:
+        if related.kind == PersistentWorkspace.kind and related.value.may_move and related.value.has_controller:
             state.put_related(_record(WATCHED, related.namespace, related.name, value=True))
 
     @override

@@ -238,11 +238,8 @@ def _fits_no_candidate(reader: Reader, item: Item) -> bool:
 
 def _total_capacity(view: View, resource: str) -> int:
     """Return how much of a resource all candidates of the view's pool have together."""
-    index = view.columns.resources.get(resource)
-    if index is None:
-        return 0
     # Sum as Python integers, because the total can exceed 64 bits. A negative capacity means "not advertised".
-    capacities = view.columns.capacity[index].tolist()
+    capacities = view.pool.open_capacity(resource).tolist()
     return sum(max(amount, 0) for amount in capacities)
 
 

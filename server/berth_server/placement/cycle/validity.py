@@ -385,8 +385,8 @@ def supply_loss(view: View, reservation: Reservation, candidate: Candidate, plug
     if plugin == DYNAMIC_RESOURCES:
         return device_loss(view, reservation)
     # The reservation has the candidate as it was when it was reserved.
-    before = reservation.candidate.capacity or {}
-    now = candidate.capacity or {}
+    before = reservation.candidate.open_capacity or {}
+    now = candidate.open_capacity or {}
     has_shrunk = any(now.get(resource, 0) < before.get(resource, 0) for resource, _ in reservation.item.requests)
     return End.CANDIDATE_SHRUNK if has_shrunk else None
 

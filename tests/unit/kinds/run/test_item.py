@@ -274,16 +274,18 @@ def test_a_terminating_pod() -> None:
 
 # --- workspaces ----------------------------------------------------------------------------------------------------
 
+UNBOUND = {"may_move": True, "conditions": b"null"}
+
 
 @pytest.mark.parametrize(
     ("change", "want"),
     [
         pytest.param({}, Workspace("w", "py", "Bound", "p1", "pu"), id="whole"),
-        pytest.param({"status": None}, Workspace("w", "py", "", "", ""), id="no status"),
+        pytest.param({"status": None}, Workspace("w", "py", "", "", "", **UNBOUND), id="no status"),
         pytest.param({"spec": None}, Workspace("w", "", "Bound", "p1", "pu"), id="no spec"),
         pytest.param(
             {"status": dict.fromkeys(("phase", "boundPod", "boundPodUID")), "spec": {"runtime": None}},
-            Workspace("w", "", "", "", ""),
+            Workspace("w", "", "", "", "", **UNBOUND),
             id="null fields",
         ),
     ],

@@ -80,7 +80,7 @@ def test_names_and_numbers_stand_beside_the_text() -> None:
 def test_the_summary_of_a_decision_has_counts_alone() -> None:
     """The nearest miss is not computed on the hot path."""
     cycle = cycle_of(state_of(*FULL), JUDGED)
-    (reason,) = summarize(cycle, [0] * 7 + [4], run_kind()).reasons
+    (reason,) = summarize(cycle, [0] * 8 + [4], run_kind()).reasons
     assert (reason.reason, reason.count, reason.nearest_miss, reason.nearest) == ("InsufficientCapacity", 4, "", None)
 
 

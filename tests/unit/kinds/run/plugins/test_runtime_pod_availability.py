@@ -129,7 +129,7 @@ def test_nearest_miss() -> None:
     least = NearestRejectedRow(1, lacks=(Lack("mem", 4, 1),))
     assert cycle.nearest(np.array([0, 1]), code) == least
     assert cycle.nearest(np.array([1, 4]), code) == least, "short of one thing, if of more of it"
-    assert cycle.nearest(np.array([0, 1]), 1) is None
+    assert cycle.nearest(np.array([0, 1]), code - 2) is None, "an unavailable Pod has no nearest miss"
 
 
 @pytest.mark.parametrize(

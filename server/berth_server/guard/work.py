@@ -1,0 +1,102 @@
+"""Decodes Runs and workspaces, and says which of them a Runtime Pod must finish before it goes.
+
+The structs have only the fields that decide this. Even the annotations are left out, because kubectl copies a Run's
+inline source into one.
+"""
+
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth_server.kinds.run.objects import RUN, WORKSPACES
+from berth_server.kinds.run.workspace_use import FOR_EVER, in_use_until
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.plural import counted, joined
+from berth_server.objects.resources import Identity, Resource
+
+_ACTIVE_PHASES: Final = ("Scheduled", "Running", "Ready", "Finalizing")
+
+
+class Work(Frozen):
+    """A Run or a workspace that is on a Pod."""
+
+    kind: str
+    namespace: str
+    name: str
+    pod_name: str
+    pod_uid: str
+    """Empty if kruntimes has not recorded it."""
+    until: int
+    """When the Pod need no longer wait for it, in wall microseconds."""
+    workspace: str = ""
+    """The workspace of a Run."""
+
+
+class _Named(msgspec.Struct, frozen=True, gc=False):
+    name: str = ""
+
+
+class _Mode(msgspec.Struct, frozen=True, gc=False):
+    function: _Named | None = None
+
+
+class _RunSpec(msgspec.Struct, frozen=True, gc=False):
+    mode: _Mode = _Mode()
+    workspace: _Named = _Named()
+
+
+class _RunStatus(msgspec.Struct, frozen=True, gc=False, rename="camel"):
+    phase: str = ""
+    assigned_pod: str = ""
+    assigned_pod_uid: str = msgspec.field(default="", name="assignedPodUID")
+
+
+class GuardedRun(Resource, frozen=True):
+    """The fields of a Run that the guard reads."""
+
+    kind: ClassVar[str] = RUN
+    metadata: Identity  # type: ignore[assignment]
+    spec: _RunSpec = _RunSpec()
+    status: _RunStatus = _RunStatus()
+
+    def as_work(self) -> Work | None:
+        """Return None unless it is a task or a session on a Pod. A function never ends by itself."""
+        status = self.status
+        if status.phase not in _ACTIVE_PHASES or self.spec.mode.function is not None:
+            return None
+        identity = self.kind, self.metadata.namespace, self.metadata.name
+        return Work(*identity, status.assigned_pod, status.assigned_pod_uid, FOR_EVER, self.spec.workspace.name)
+
+
+class _WorkspaceStatus(msgspec.Struct, frozen=True, rename="camel"):
+    phase: str = ""
+    bound_pod: str = ""
+    bound_pod_uid: str = msgspec.field(default="", name="boundPodUID")
+    last_used_time: str | None = None
+    conditions: list[dict[str, Any]] | None = None
+
+
+class GuardedWorkspace(Resource, frozen=True):
+    """The fields of a PersistentWorkspace that the guard reads."""
+
+    kind: ClassVar[str] = WORKSPACES.name
+    metadata: Identity  # type: ignore[assignment]
+    status: _WorkspaceStatus = _WorkspaceStatus()
+
+    def as_work(self) -> Work | None:
+        """Return None unless it is bound, and kruntimes reports its use."""
+        status = self.status
+        until = in_use_until(status.conditions, status.last_used_time)
+        if status.phase != "Bound" or until is None:
+            return None
+        identity = self.kind, self.metadata.namespace, self.metadata.name
+        return Work(*identity, status.bound_pod, status.bound_pod_uid, until)
+
+
+def describe(work: list[Work]) -> str:
+    """Return a text such as `2 Runs: a, b, and 1 active workspace: w`."""
+    parts = []
+    for kind, noun in ((RUN, "Run"), (WORKSPACES.name, "active workspace")):
+        if names := sorted(each.name for each in work if each.kind == kind):
+            parts.append(f"{counted(len(names), noun)}: {joined(names)}")
+    return ", and ".join(parts)
