@@ -1,9 +1,11 @@
 """No Run is bound on the strength of a reservation whose bind has not been sent."""
 
+import asyncio
+
 import pytest
 
 from berth_server.api.errors import KEPT, PlacementError
-from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest, WaitRequest
 from berth_server.inspection.replay.dump import _list_queue
 from berth_server.queue.wait import WaitReason
 from testkit.builders import joins, run, runtime_pod, term
@@ -165,3 +167,23 @@ async def test_no_slot_is_kept_for_an_outside_caller_whose_bind_is_refused():
     harness.pump()
     await harness.drive()
     assert set(harness.placements()) == {"ns/later"}
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Runs", "a gang"])
+@pytest.mark.parametrize(("owner", "want"), [("me", True), ("you", False)], ids=["the cache's holder", "another caller"])
+async def test_workers_keep_no_slot_from_a_holder_that_waits_for_one_before_it_binds(owner, want, is_gang):
+    pods = runtime_pod(capacity={"runs": 3}), runtime_pod("p2", capacity={"runs": 9})
+    harness = await stage(*pods, CACHE, run("index", labels={"berth.dev/placed-by": owner}, **NEEDS_CACHE))
+    await harness.reserve("cache", "p1", owner="me", hold=300)
+    worker = member_run if is_gang else run
+    for each in [pod_group("g", 2), worker("w1", **NEEDS_CACHE), worker("w2", **NEEDS_CACHE)]:
+        harness.put(each)
+    harness.pump()
+    await harness.drive()
+
+    call = asyncio.create_task(harness.service.wait_for_reservation(WaitRequest(harness.run("index"), owner, 600)))
+    for _ in range(12):
+        await harness.advance(1)
+        await harness.drive()
+    assert (call.done() and bool(call.result().reservations), harness.placements()) == (want, {})
+    call.cancel()

@@ -4,6 +4,9 @@ For example, a controller holds a slot for a cache, and a worker requires that c
 so its reservation ends. Without a kept place, a later Run would take the only slot beside the cache.
 
 The worker backs off, and each retry renews its kept place. It is tried at once when the target's reservation ends.
+
+A controller may wait in line for a second slot before it binds the cache. A retry then frees the worker's place, or the
+two could wait for each other.
 """
 
 from collections.abc import Sequence
@@ -36,14 +39,25 @@ class AwaitedTargets:
     def keep_places(self, hold: Sequence[Reservation], entry_uid: str) -> None:
         """Keep the places of reservations that have just ended, because their targets are not bound yet."""
         places = [KeptPlace(reservation.candidate.name).related(reservation.item) for reservation in hold]
+        targets = unsent_of_others(self._context.reservations, hold)
+        must_yield = self._is_a_holder_in_line(targets)
         for place in places:
-            self._context.ingest.put_own(place, KEEP_SECONDS)
+            if must_yield:
+                self._context.state.remove_related(place.key)
+            else:
+                self._context.ingest.put_own(place, KEEP_SECONDS)
         self._context.ingest.flush_events()
 
-        target_ids = [target.id for target in unsent_of_others(self._context.reservations, hold)]
+        target_ids = [target.id for target in targets]
         waiter = _Waiter([place.key for place in places], target_ids)
         for target_id in target_ids:
             self._waiters.setdefault(target_id, {})[entry_uid] = waiter
+
+    def _is_a_holder_in_line(self, targets: Sequence[Reservation]) -> bool:
+        """Whether a caller that holds one of these reservations waits for more of the same pool."""
+        holders = {(target.owner, target.item.pool) for target in targets}
+        turns = self._context.reader.waiters.with_open_call.values()
+        return any((turn.owner, item.pool) in holders for turn in turns for item in turn.items)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """End the backoff of those that await this reservation. If no target will come, free their places too."""
