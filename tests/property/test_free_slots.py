@@ -1,4 +1,7 @@
-"""On random pools, each view shows as many free slots as plain tasks then start."""
+"""On random pools, each view shows as many free slots as plain tasks then start.
+
+A paused Pod shows none, so the few Runs that it still gets, such as its probes, do not count.
+"""
 
 from random import Random
 
@@ -10,10 +13,11 @@ from berth.cli.top import dashboard
 from berth.ui.cluster_map import Inventory, map_of
 from berth.v1.inspection_service_pb2 import ListCandidatesResponse, ListRuntimesResponse
 from berth_server.api.paging import ListQuery
-from berth_server.config.file import QueueConfig
+from berth_server.config.file import Config, QueueConfig
 from berth_server.inspection.pools import gauges
 from berth_server.rpc.codec.responses import encoded
-from testkit.builders import ago, run, runtime_pod
+from berth_server.state.pauses import Pauses
+from testkit.builders import RUN_POOL, ago, run, runtime_pod
 from testkit.groups.group_objects import stage
 from testkit.seeds import base_seed
 
@@ -25,7 +29,7 @@ MOST_SLOTS = 5 * 4
 
 
 async def draw_pool(random):
-    """Some Pods are closed or overcommitted, some slots are reserved, and some are kept for a Run that waits."""
+    """Some Pods are closed, paused or overcommitted. Some slots are reserved, or kept for a Run that waits."""
     things = []
     for number in range(random.randint(1, 5)):
         capacity = {"runs": random.choice((0, 1, 2, 4, 4, 4)), "gpu": 1}
@@ -37,13 +41,30 @@ async def draw_pool(random):
         things += [run(f"r{number}-{i}", on=pod, phase=random.choice(PHASES), **spec) for i, spec in enumerate(shapes)]
     waiting = [run(f"w{number}", **random.choice(SHAPES[3:])) for number in range(random.randint(0, 3))]
 
-    harness = await stage(*things, *waiting)
+    harness = await stage(*things, *waiting, config=Config())
+    if random.random() < 0.4:
+        await fail_ten_runs(harness, [each for each in things if each["kind"] == "Pod"], random)
     if waiting and random.random() < 0.3:
         await harness.plan("w0")  # a caller's reservation
     await harness.drive()
     await harness.service.scheduler.standing.check(QueueConfig(reserve_after=30.0))
     await harness.drive()
     return harness
+
+
+async def fail_ten_runs(harness, pods, random):
+    """That pauses the Pod, if another one works. After a while, the pause allows a probe."""
+    sick = random.choice(pods)
+    ends = [(pod, "Succeeded") for pod in pods] + [(sick, "Failed")] * 10
+    for number, (pod, phase) in enumerate(ends):
+        harness.put(run(f"ended{number}", on=pod, phase="Scheduled"))
+        await harness.set_status("Run", f"ended{number}", phase=phase)
+    harness.pump()
+    await harness.advance(random.choice((0, 5)))
+
+
+def paused_pods(harness):
+    return harness.service.state.indexes.get(Pauses).of(RUN_POOL).keys()
 
 
 def free_in(use):
@@ -78,7 +99,8 @@ async def count_starts(harness, **spec):
     for name in names:
         harness.put(run(name, **spec))
     await harness.drive()
-    return sum(f"ns/{name}" in harness.placements() for name in names)
+    pods = [pod for name, pod in harness.placements().items() if name.startswith("ns/new-")]
+    return sum(pod not in paused_pods(harness) for pod in pods)
 
 
 @pytest.mark.parametrize(
