@@ -1648,7 +1648,7 @@ type RuntimeSummary struct {
 	Pods int32 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"`
 	// How many Pods have each `reason` or `state` of CandidateSummary. The others are in order.
 	PodStates map[string]int32 `protobuf:"bytes,4,rep,name=pod_states,json=podStates,proto3" json:"pod_states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The sums over the available Pods. Each adds its use and what is free on it to the capacity, so the difference is free.
+	// The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod.
 	Resources map[string]*ResourceUse `protobuf:"bytes,5,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset for a caller who may list neither items nor the queue.
 	Backlog *RuntimeBacklog `protobuf:"bytes,6,opt,name=backlog,proto3" json:"backlog,omitempty"`
@@ -1658,7 +1658,9 @@ type RuntimeSummary struct {
 	// The number of teams, including those that are left out.
 	ShareCount int32 `protobuf:"varint,8,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`
 	// The Runtime Pods, by name. Set only with `include_pods`.
-	PodUses       []*RuntimePodUse `protobuf:"bytes,9,rep,name=pod_uses,json=podUses,proto3" json:"pod_uses,omitempty"`
+	PodUses []*RuntimePodUse `protobuf:"bytes,9,rep,name=pod_uses,json=podUses,proto3" json:"pod_uses,omitempty"`
+	// What a new task can get, by resource. Beside a draining or paused Pod, that is not the capacity minus the use.
+	Free          map[string]int64 `protobuf:"bytes,10,rep,name=free,proto3" json:"free,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1752,6 +1754,13 @@ func (x *RuntimeSummary) GetShareCount() int32 {
 func (x *RuntimeSummary) GetPodUses() []*RuntimePodUse {
 	if x != nil {
 		return x.PodUses
+	}
+	return nil
+}
+
+func (x *RuntimeSummary) GetFree() map[string]int64 {
+	if x != nil {
+		return x.Free
 	}
 	return nil
 }
@@ -4449,7 +4458,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12!\n" +
-	"\finclude_pods\x18\x05 \x01(\bR\vincludePods\"\xb1\x04\n" +
+	"\finclude_pods\x18\x05 \x01(\bR\vincludePods\"\xa2\x05\n" +
 	"\x0eRuntimeSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4461,13 +4470,18 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06shares\x18\a \x03(\v2\x16.berth.v1.RuntimeShareR\x06shares\x12\x1f\n" +
 	"\vshare_count\x18\b \x01(\x05R\n" +
 	"shareCount\x122\n" +
-	"\bpod_uses\x18\t \x03(\v2\x17.berth.v1.RuntimePodUseR\apodUses\x1a<\n" +
+	"\bpod_uses\x18\t \x03(\v2\x17.berth.v1.RuntimePodUseR\apodUses\x126\n" +
+	"\x04free\x18\n" +
+	" \x03(\v2\".berth.v1.RuntimeSummary.FreeEntryR\x04free\x1a<\n" +
 	"\x0ePodStatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"\x95\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a7\n" +
+	"\tFreeEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x95\x01\n" +
 	"\rRuntimePodUse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tavailable\x18\x02 \x01(\bR\tavailable\x12\x14\n" +
@@ -4764,7 +4778,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -4820,51 +4834,52 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	nil,                               // 51: berth.v1.CandidateSummary.KeptEntry
 	nil,                               // 52: berth.v1.RuntimeSummary.PodStatesEntry
 	nil,                               // 53: berth.v1.RuntimeSummary.ResourcesEntry
-	nil,                               // 54: berth.v1.RuntimeBacklog.PodCapacityEntry
-	nil,                               // 55: berth.v1.RuntimeBacklog.BlockedEntry
-	nil,                               // 56: berth.v1.RuntimeShare.UsedEntry
-	nil,                               // 57: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 58: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 59: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 60: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 61: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 62: google.protobuf.Duration
-	(*Reservation)(nil),               // 63: berth.v1.Reservation
-	(*Item)(nil),                      // 64: berth.v1.Item
-	(*ReadOptions)(nil),               // 65: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 66: berth.v1.Rejection
-	(*PluginScore)(nil),               // 67: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 68: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 69: berth.v1.Verdict
-	(*Cause)(nil),                     // 70: berth.v1.Cause
-	(*Remedy)(nil),                    // 71: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 72: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 73: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 74: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 75: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 76: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 77: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 78: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 79: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 80: berth.v1.DumpResponse
+	nil,                               // 54: berth.v1.RuntimeSummary.FreeEntry
+	nil,                               // 55: berth.v1.RuntimeBacklog.PodCapacityEntry
+	nil,                               // 56: berth.v1.RuntimeBacklog.BlockedEntry
+	nil,                               // 57: berth.v1.RuntimeShare.UsedEntry
+	nil,                               // 58: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 59: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 60: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 61: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 62: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 63: google.protobuf.Duration
+	(*Reservation)(nil),               // 64: berth.v1.Reservation
+	(*Item)(nil),                      // 65: berth.v1.Item
+	(*ReadOptions)(nil),               // 66: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 67: berth.v1.Rejection
+	(*PluginScore)(nil),               // 68: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 69: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 70: berth.v1.Verdict
+	(*Cause)(nil),                     // 71: berth.v1.Cause
+	(*Remedy)(nil),                    // 72: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 73: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 74: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 75: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 76: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 77: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 78: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 79: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 80: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 81: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	59, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	60, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	60, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	61, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
 	47, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	61, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	62, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	59, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	60, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	60, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	61, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
 	48, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	61, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	62, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	59, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	60, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	62, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	61, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	63, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	62, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	60, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	61, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
 	49, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
 	50, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	51, // 18: berth.v1.CandidateSummary.kept:type_name -> berth.v1.CandidateSummary.KeptEntry
@@ -4874,98 +4889,99 @@ var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	19, // 22: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
 	20, // 23: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
 	18, // 24: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
-	62, // 25: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
-	54, // 26: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
-	55, // 27: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
-	56, // 28: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
-	62, // 29: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
-	17, // 30: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
-	63, // 31: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	59, // 32: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 33: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	61, // 34: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	62, // 35: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	61, // 36: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	25, // 37: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	64, // 38: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	65, // 39: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	25, // 40: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	60, // 41: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	66, // 42: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	67, // 43: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	29, // 44: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	68, // 45: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	61, // 46: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	61, // 47: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	28, // 48: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	30, // 49: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	40, // 50: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	33, // 51: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	69, // 52: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	70, // 53: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	71, // 54: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	32, // 55: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
-	2,  // 56: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	62, // 57: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	60, // 58: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	72, // 59: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	65, // 60: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	59, // 61: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	35, // 62: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	31, // 63: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	70, // 64: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	32, // 65: berth.v1.Stalled.reports:type_name -> berth.v1.Report
-	36, // 66: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	69, // 67: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	37, // 68: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	36, // 69: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
-	39, // 70: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	36, // 71: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
-	61, // 72: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	61, // 73: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	57, // 74: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	42, // 75: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	62, // 76: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	44, // 77: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	43, // 78: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	58, // 79: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	61, // 80: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	46, // 81: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 82: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	13, // 83: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 84: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 85: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 86: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 87: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 88: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
-	22, // 89: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	24, // 90: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	27, // 91: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	34, // 92: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	73, // 93: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	74, // 94: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	41, // 95: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	75, // 96: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	76, // 97: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 98: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 99: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 100: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 101: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	21, // 102: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
-	23, // 103: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	26, // 104: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	31, // 105: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	38, // 106: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	77, // 107: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	78, // 108: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	45, // 109: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	79, // 110: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	80, // 111: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	98, // [98:112] is the sub-list for method output_type
-	84, // [84:98] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	54, // 25: berth.v1.RuntimeSummary.free:type_name -> berth.v1.RuntimeSummary.FreeEntry
+	63, // 26: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
+	55, // 27: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
+	56, // 28: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
+	57, // 29: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
+	63, // 30: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
+	17, // 31: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
+	64, // 32: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	60, // 33: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,  // 34: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	62, // 35: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	63, // 36: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	62, // 37: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	25, // 38: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	65, // 39: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	66, // 40: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	25, // 41: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	61, // 42: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	67, // 43: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	68, // 44: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	29, // 45: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	69, // 46: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	62, // 47: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	62, // 48: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	28, // 49: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	30, // 50: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	40, // 51: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	33, // 52: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	70, // 53: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	71, // 54: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	72, // 55: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	32, // 56: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,  // 57: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	63, // 58: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	61, // 59: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	73, // 60: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	66, // 61: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	60, // 62: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	35, // 63: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	31, // 64: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	71, // 65: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	32, // 66: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	36, // 67: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	70, // 68: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	37, // 69: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	36, // 70: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	39, // 71: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	36, // 72: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	62, // 73: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	62, // 74: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	58, // 75: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	42, // 76: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	63, // 77: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	44, // 78: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	43, // 79: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	59, // 80: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	62, // 81: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	46, // 82: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 83: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	13, // 84: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 85: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 86: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 87: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 88: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 89: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
+	22, // 90: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	24, // 91: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	27, // 92: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	34, // 93: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	74, // 94: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	75, // 95: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	41, // 96: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	76, // 97: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	77, // 98: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 99: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 100: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 101: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 102: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	21, // 103: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
+	23, // 104: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	26, // 105: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	31, // 106: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	38, // 107: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	78, // 108: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	79, // 109: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	45, // 110: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	80, // 111: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	81, // 112: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	99, // [99:113] is the sub-list for method output_type
+	85, // [85:99] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -4984,7 +5000,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

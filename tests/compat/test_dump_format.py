@@ -116,8 +116,6 @@ def test_a_dump_lists_the_same_objects_use_and_reservations(name):
             expected["items"] = in_order_of_whole_shares(expected["items"])
         if what == "candidates" and name in ("dump-2-7cd2305f-shares", "dump-2-89ee6e25-sessions"):
             fill_pods_of_sessions(expected["candidates"], name)
-        if what == "runtimes" and name == "dump-2-1d1710de-records":
-            expected["runtimes"][0]["resources"]["runs"]["capacity"] = "2"  # it had the 8 idle slots of a paused Pod
         assert restricted_to(expected, actual) == expected, what
         # JSON omits a use of zero, so a new `used` is a difference and not a new field.
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what

@@ -1003,6 +1003,26 @@ class RuntimeSummary(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class FreeEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAMESPACE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     PODS_FIELD_NUMBER: _builtins.int
@@ -1012,6 +1032,7 @@ class RuntimeSummary(_message.Message):
     SHARES_FIELD_NUMBER: _builtins.int
     SHARE_COUNT_FIELD_NUMBER: _builtins.int
     POD_USES_FIELD_NUMBER: _builtins.int
+    FREE_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The runtime's namespace."""
     name: _builtins.str
@@ -1026,7 +1047,7 @@ class RuntimeSummary(_message.Message):
 
     @_builtins.property
     def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]:
-        """The sums over the available Pods. Each adds its use and what is free on it to the capacity, so the difference is free."""
+        """The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod."""
 
     @_builtins.property
     def backlog(self) -> Global___RuntimeBacklog:
@@ -1042,6 +1063,10 @@ class RuntimeSummary(_message.Message):
     def pod_uses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimePodUse]:
         """The Runtime Pods, by name. Set only with `include_pods`."""
 
+    @_builtins.property
+    def free(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """What a new task can get, by resource. Beside a draining or paused Pod, that is not the capacity minus the use."""
+
     def __init__(
         self,
         *,
@@ -1054,10 +1079,11 @@ class RuntimeSummary(_message.Message):
         shares: _abc.Iterable[Global___RuntimeShare] | None = ...,
         share_count: _builtins.int = ...,
         pod_uses: _abc.Iterable[Global___RuntimePodUse] | None = ...,
+        free: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "name", b"name", "namespace", b"namespace", "pod_states", b"pod_states", "pod_uses", b"pod_uses", "pods", b"pods", "resources", b"resources", "share_count", b"share_count", "shares", b"shares"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "free", b"free", "name", b"name", "namespace", b"namespace", "pod_states", b"pod_states", "pod_uses", b"pod_uses", "pods", b"pods", "resources", b"resources", "share_count", b"share_count", "shares", b"shares"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

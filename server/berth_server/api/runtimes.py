@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping, Sequence
 
+import msgspec
+
 from berth_server.objects.frozen import Frozen
 
 
@@ -51,6 +53,8 @@ class RuntimeSummary(Frozen):
     shares: Sequence[RuntimeShare] = ()
     share_count: int = 0
     pod_uses: Sequence[RuntimePodUse] = ()
+    free: Mapping[str, int] = msgspec.field(default_factory=dict)
+    """What a new task can get. Beside a draining or paused Pod, that is not the capacity minus the use."""
     available_pods: int = 0
     """Only for the gauges, as are `busy_pods` and `empty_pods`."""
     busy_pods: int = 0

@@ -170,7 +170,9 @@ async def test_no_slot_is_kept_for_an_outside_caller_whose_bind_is_refused():
 
 
 @pytest.mark.parametrize("is_gang", [False, True], ids=["Runs", "a gang"])
-@pytest.mark.parametrize(("owner", "want"), [("me", True), ("you", False)], ids=["the cache's holder", "another caller"])
+@pytest.mark.parametrize(
+    ("owner", "want"), [("me", True), ("you", False)], ids=["the cache's holder", "another caller"]
+)
 async def test_workers_keep_no_slot_from_a_holder_that_waits_for_one_before_it_binds(owner, want, is_gang):
     pods = runtime_pod(capacity={"runs": 3}), runtime_pod("p2", capacity={"runs": 9})
     harness = await stage(*pods, CACHE, run("index", labels={"berth.dev/placed-by": owner}, **NEEDS_CACHE))

@@ -103,9 +103,19 @@ def use(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary") ->
     kind = getattr(row, "kind", "Run")
     parts = []
     for resource, amounts in sorted(row.resources.items()):
-        used, capacity = side_by_side(kind, resource, amounts.used, amounts.capacity)
+        used, capacity = side_by_side(kind, resource, amounts.used, total(row, resource))
         parts.append(f"{resource} {used}/{capacity}")
     return ", ".join(parts)
+
+
+def total(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary", resource: str) -> int:
+    """Return the amount beside which a use is shown: a candidate's capacity, or what a pool uses and has free.
+
+    Beside the pool's capacity, the Runs of a draining Pod would seem to take the free slots of the others.
+    """
+    amounts = row.resources[resource]
+    free_in_pool = getattr(row, "free", {})
+    return amounts.used + free_in_pool[resource] if resource in free_in_pool else amounts.capacity
 
 
 def status(row: "inspection_pb.CandidateSummary") -> str:

@@ -42,12 +42,12 @@ async def refresh(service: PlacementService, max_pools: int) -> None:
 
 
 def _export(shown: Mapping[tuple[str, str], RuntimeSummary], metrics: Metrics) -> None:
-    slots = {labels: pool.resources.get(SLOTS, (0, 0)) for labels, pool in shown.items()}
+    used = {labels: pool.resources.get(SLOTS, (0, 0))[1] for labels, pool in shown.items()}
     backlogs = {labels: pool.backlog for labels, pool in shown.items() if pool.backlog}
     wanted = {labels: shown[labels].available_pods + each.pods_to_add for labels, each in backlogs.items()}
 
-    metrics.pool_slots.set_all({labels: capacity for labels, (capacity, _used) in slots.items()})
-    metrics.pool_used_slots.set_all({labels: used for labels, (_capacity, used) in slots.items()})
+    metrics.pool_slots.set_all({labels: used[labels] + pool.free.get(SLOTS, 0) for labels, pool in shown.items()})
+    metrics.pool_used_slots.set_all(used)
     metrics.pool_waiting.set_all({labels: each.waiting for labels, each in backlogs.items()})
     metrics.pool_oldest_wait.set_all({labels: each.oldest_wait for labels, each in backlogs.items()})
     metrics.pool_lacking.set_all({labels: each.lacking_pods for labels, each in backlogs.items()})
