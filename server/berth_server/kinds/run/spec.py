@@ -72,6 +72,8 @@ class ParsedSpec:
     """The values of the Run's metadata that custom plugins read. `framework.metadata` adds them after parsing."""
     mode: str = ""
     """One of `task`, `session` and `function`, or empty if the Run has none of these."""
+    ends_when_idle: bool = False
+    """Whether the Run is a function with an idle timeout."""
     max_attempts: int = 1
     retries_lost_pod: bool = True
     """Whether the retry policy covers the deletion of the Run's Runtime Pod."""
@@ -125,6 +127,7 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
         retry_backoff_seconds=backoff_seconds,
         fault=faults.first(),
         mode=mode,
+        ends_when_idle=mode == "function" and _has_idle_timeout(spec.mode[mode]),
         max_attempts=_max_attempts(retry_policy),
         retries_lost_pod=_retries_lost_pod(retry_policy),
     )
@@ -164,6 +167,10 @@ def _parse_mode(raw: object, faults: Faults) -> str:
         if modes.get(mode) is not None:
             return mode
     return ""
+
+
+def _has_idle_timeout(function: object) -> bool:
+    return isinstance(function, dict) and bool(function.get("idleTimeoutSeconds"))
 
 
 def _max_attempts(retry_policy: dict[str, object]) -> int:

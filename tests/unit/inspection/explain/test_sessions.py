@@ -11,6 +11,7 @@ from testkit.groups.group_objects import stage
 
 P1, P2 = runtime_pod("p1"), runtime_pod("p2")
 SESSION, FUNCTION, TASK = ({mode: {}} for mode in ("session", "function", "task"))
+IDLE_FUNCTION = {"function": {"idleTimeoutSeconds": 60}}
 
 
 def placed(name, pod, mode, timeout=None):
@@ -22,6 +23,7 @@ def placed(name, pod, mode, timeout=None):
     [
         pytest.param([placed("t", P2, TASK)], {"mode": SESSION}, {"Wait": ["t"]}, id="a task elsewhere"),
         pytest.param([placed("g", P2, FUNCTION, "5m")], {"mode": SESSION}, {"Wait": ["g"]}, id="a timeout"),
+        pytest.param([placed("g", P2, IDLE_FUNCTION)], {"mode": SESSION}, {"Wait": ["g"]}, id="an idle timeout"),
         pytest.param([placed("g", P2, FUNCTION)], {"mode": SESSION}, {"Repair": ["f"]}, id="only functions"),
         pytest.param([placed("t", P1, TASK), workspace()], {"workspace": "w"}, {"Wait": ["t"]}, id="a task beside it"),
         pytest.param([placed("z", P1, FUNCTION), workspace()], {"workspace": "w"}, {"Repair": ["f"]}, id="pinned"),
@@ -39,6 +41,8 @@ async def test_no_remedy_is_to_wait_for_a_function(others, spec, want):
     [
         pytest.param([placed("s", P2, TASK), placed("t", P2, TASK)], ["p2"], id="tasks"),
         pytest.param([placed("s", P2, FUNCTION), placed("t", P2, TASK)], [], id="a function on each Pod"),
+        pytest.param([placed("s", P2, FUNCTION, "5m"), placed("t", P2, TASK)], ["p2"], id="a timeout"),
+        pytest.param([placed("s", P2, IDLE_FUNCTION), placed("t", P2, TASK)], ["p2"], id="an idle timeout"),
     ],
 )
 async def test_no_standing_reservation_waits_for_a_function(on_p2, want_pod):
