@@ -9,6 +9,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.first_use import no_moves
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import runtime_pod
+from testkit.calls.replays import check_replay
 from testkit.kruntimes.controller import WORKSPACE
 from testkit.kruntimes.manifests import job, session, task, workflow_run, workspace
 from testkit.kruntimes.virtual import start_berth, virtual_cluster
@@ -126,6 +127,16 @@ async def test_a_persons_workspace_stays_and_its_run_waits_when_it_is_lost():
         await cluster.run_for(30)
         assert cluster.kruntimes.phases() == {"a": "Pending"}
         assert "was lost" in cluster.kruntimes.status("a")["message"]
+
+
+@pytest.mark.parametrize("redact", [True, False], ids=["redacted", "whole"])
+async def test_a_dump_replays_the_moves_and_the_loss_of_a_pod(tmp_path, redact):
+    async with virtual_cluster(pods=3, slots=1) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", **{f"j{number}": job(2, 2) for number in range(5)}))
+        await cluster.run_for(3)
+        await cluster.berth.delete("Pod", "p2")
+        await cluster.run_for(3)
+        assert set(await check_replay(cluster.berth, tmp_path, redact=redact)) == {"identical"}
 
 
 async def start_on_lost_workspace(cluster):
