@@ -95,12 +95,13 @@ async def test_a_first_step_that_is_never_claimed_takes_its_workspace_along_agai
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["watched", "after a restart"])
 @pytest.mark.parametrize("others", ["idle", "full", "none"])
-async def test_a_workflow_fails_at_once_when_its_files_are_lost(others, restarts):
+@pytest.mark.parametrize("between", [session("between"), task("between", "sleep infinity")], ids=["session", "task"])
+async def test_a_workflow_fails_at_once_when_its_files_are_lost(between, others, restarts):
     async with virtual_cluster(pods=1, slots=1) as cluster:
         kruntimes = cluster.kruntimes
         await kruntimes.create(workflow_run("ci", build=job(2, 2)))
         await cluster.settle()
-        await kruntimes.create(session("between"))
+        await kruntimes.create(between)
         await cluster.run_for(3)
         assert kruntimes.executing() == {"between": "p1"}
         if others != "none":

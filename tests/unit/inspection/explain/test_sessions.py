@@ -36,6 +36,14 @@ async def test_no_remedy_is_to_wait_for_a_function(others, spec, want):
     assert all("function" in remedy.message for remedy in ending if remedy.kind is RemedyKind.REPAIR)
 
 
+async def test_the_only_pod_without_a_function_is_found_among_many():
+    pods = [runtime_pod(f"p{number:02}") for number in range(20)]
+    functions = [placed(f"f{number}", pod, FUNCTION) for number, pod in enumerate(pods[:-1])]
+    tasks = [placed(name, pods[-1], TASK) for name in "st"]
+    answer = await explain(await stage(*pods, *functions, *tasks, run(mode=SESSION)), "a")
+    assert [remedy.kind for remedy in answer.remedies if remedy.awaited] == [RemedyKind.WAIT]
+
+
 @pytest.mark.parametrize(
     ("on_p2", "want_pod"),
     [
