@@ -95,13 +95,12 @@ async def test_a_first_step_that_is_never_claimed_takes_its_workspace_along_agai
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["watched", "after a restart"])
 @pytest.mark.parametrize("others", ["idle", "full", "none"])
-@pytest.mark.parametrize("between", [session("between"), task("between", "sleep infinity")], ids=["session", "task"])
-async def test_a_workflow_fails_at_once_when_its_files_are_lost(between, others, restarts):
+async def test_a_workflow_fails_at_once_when_its_files_are_lost(others, restarts):
     async with virtual_cluster(pods=1, slots=1) as cluster:
         kruntimes = cluster.kruntimes
         await kruntimes.create(workflow_run("ci", build=job(2, 2)))
         await cluster.settle()
-        await kruntimes.create(between)
+        await kruntimes.create(session("between"))
         await cluster.run_for(3)
         assert kruntimes.executing() == {"between": "p1"}
         if others != "none":
@@ -117,6 +116,23 @@ async def test_a_workflow_fails_at_once_when_its_files_are_lost(between, others,
         await cluster.run_for(11)
         assert outcome(cluster) == "Failed"
         assert "workspace ci-build was lost with Runtime Pod p1" in kruntimes.status("ci-build-s1")["message"]
+
+
+async def test_a_step_in_a_full_pool_fails_as_soon_as_kruntimes_calls_its_workspace_lost():
+    async with virtual_cluster(pods=2, slots=1) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", build=job(2, 2)))
+        await cluster.settle()
+        await cluster.kruntimes.create(task("endless", "sleep infinity"))
+        await cluster.berth.set_capacity(pod_of(cluster, "ci-build"), runs=0)
+        await cluster.run_for(15)
+        cluster.kruntimes.are_controllers_down = True
+        await cluster.berth.delete("Pod", pod_of(cluster, "ci-build"))
+        await cluster.run_for(15)
+        assert cluster.kruntimes.phases()["ci-build-s1"] == "Pending"
+
+        cluster.kruntimes.are_controllers_down = False
+        await cluster.run_for(2)
+        assert outcome(cluster) == "Failed"
 
 
 async def test_a_persons_workspace_stays_and_its_run_waits_when_it_is_lost():
