@@ -23,6 +23,7 @@ Background tasks:
 - `other_schedulers`: reads the Leases of kube-scheduler and of the scheduler of kruntimes.
 - `other_berths`: decides which of several Berths places Runs.
 - `rescue_policy`: finds out whether the admission policy for rescued Runs is installed.
+- `workspace_moves`: finds out whether the scheduler may move workspaces.
 - `decision_log`: logs each decision.
 
 The other commands of `berth-server`:
@@ -36,5 +37,4 @@ The other commands of `berth-server`:
 `demo` has `--play`, `--show` and `--welcome`. `embedded` runs a server inside another program.
 
 The *fence* is the check before each write that this replica will still lead when the write ends.
-- `workspace_moves`: finds out whether the scheduler may move workspaces.
 """
