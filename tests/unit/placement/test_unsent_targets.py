@@ -189,3 +189,13 @@ async def test_workers_keep_no_slot_from_a_holder_that_waits_for_one_before_it_b
         await harness.drive()
     assert (call.done() and bool(call.result().reservations), harness.placements()) == (want, {})
     call.cancel()
+
+
+async def test_the_slot_stays_kept_between_the_targets_bind_and_the_workers_attempt():
+    harness, cache = await worker_awaits_cache(False, run("later", labels={"berth.dev/placed-by": "you"}))
+    await harness.bind(cache.id, owner="me")
+    harness.pump()
+    with pytest.raises(PlacementError):
+        await harness.bind_target("later")
+    await harness.drive()
+    assert set(harness.placements()) == {"ns/cache", "ns/worker"}
