@@ -9,6 +9,7 @@ the error therefore carries its `Remains`: the object decoded without that field
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, Generic, Literal, TypeVar
 
@@ -17,7 +18,6 @@ import msgspec
 from berth.manifests.metadata import non_string_entries
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.json_repair import (
-    MAX_DEPTH,
     REJECTED,
     containers,
     is_too_deep,
@@ -53,11 +53,13 @@ class Decoder:
         The resourceVersion must be a decimal number or empty, because Kubernetes orders the versions of one resource as
         integers (KEP-5504). Raises DecodeError, or KeyError for an unknown kind.
         """
-        decoder = self._decoders[kind]
         if is_too_deep(bytes(data)):
             raise DecodeError(_describe_failure(kind, data, TOO_DEEP))
+        return self._decode_any_depth(kind, data)
+
+    def _decode_any_depth(self, kind: str, data: bytes | msgspec.Raw) -> Resource:
         try:
-            resource = decoder.decode(data)
+            resource = self._decoders[kind].decode(data)
             resource.detach()  # copies the raw fields out of the input buffer
         except REJECTED as error:  # all that msgspec raises for input that it cannot decode
             fault = _describe_unquoted_value(data) or str(error)
@@ -70,10 +72,11 @@ class Decoder:
 
     def decode_served(self, kind: str, data: bytes | msgspec.Raw) -> Resource:
         """Decode an object from the API server, which accepts JSON that `decode` rejects. Raises DecodeError."""
-        try:
-            return self.decode(kind, data)
-        except DecodeError:
-            readable = repaired(bytes(data))  # for example, without bytes that are not UTF-8
+        with suppress(DecodeError, RecursionError):
+            resource = self._decode_any_depth(kind, data)
+            if not _keeps_too_deep(resource):
+                return resource
+        readable = repaired(bytes(data))  # for example, without bytes that are not UTF-8
         try:
             return self.decode(kind, readable)
         except DecodeError as error:
@@ -82,14 +85,14 @@ class Decoder:
 
     def decode_change(self, kind: str, line: bytes) -> "Change[Resource] | None":
         """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
-        if is_too_deep(line, MAX_DEPTH + 1):  # the event wraps the object in one more level
-            return None
         if kind not in self._event_decoders:
             struct: Any = self._decoders[kind].type
             self._event_decoders[kind] = msgspec.json.Decoder(Change[struct])
         try:
             change = self._event_decoders[kind].decode(line)
             change.object.detach()
+            if _keeps_too_deep(change.object):
+                return None
         except REJECTED:
             return None
         return change if is_version(change.object.metadata.resource_version) else None
@@ -106,6 +109,11 @@ class Decoder:
             except DecodeError as error:
                 failures.append(error.undecodable)
         return resources, failures
+
+
+def _keeps_too_deep(resource: Resource) -> bool:
+    """Only the decoded fields matter. To scan all others would take long, such as the code in a Run's inline source."""
+    return is_too_deep(msgspec.json.encode(resource))
 
 
 class DecodeError(ValueError):

@@ -9,7 +9,7 @@ import pytest
 
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.objects.decode import DecodeError, version_of
-from berth_server.objects.json_repair import MAX_DEPTH, containers, without
+from berth_server.objects.json_repair import MAX_DEPTH, containers, is_too_deep, without
 from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS
@@ -132,6 +132,16 @@ def test_deep_nesting_is_an_error_like_any_other() -> None:
     with pytest.raises(DecodeError, match=r"^Run n/a: it is nested too deeply to be read$") as caught:
         KINDS.decoder.decode("Run", data)
     assert caught.value.undecodable.metadata == Identity(namespace="n", name="a", uid="u", resource_version="7")
+
+
+@pytest.mark.parametrize("depth", [MAX_DEPTH + 100, 9990])
+@pytest.mark.parametrize("field", ["affinity", "source"], ids=["a field that is kept", "a field that is skipped"])
+def test_a_served_object_keeps_nothing_that_is_too_deep(field, depth):
+    data = b'{"metadata":{%s},"spec":{"%s":' % (WHOLE, field.encode()) + b'{"x":' * depth + b"1" + b"}" * depth + b"}}"
+    change = KINDS.decoder.decode_change("Run", b'{"type":"ADDED","object":%s}' % data)
+    served = KINDS.decoder.decode_served("Run", data)
+    assert served.metadata.name == "a"
+    assert not is_too_deep(msgspec.json.encode([served, change and change.object]), MAX_DEPTH + 1)
 
 
 def test_an_unknown_kind_is_a_bug() -> None:
