@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.kinds.run.candidate import candidate_of
-from berth_server.kinds.run.item import NEVER, item_of, retry_of
+from berth_server.kinds.run.item import NEVER, assigned_at, item_of, retry_of
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.kinds.run.workspace import Workspace, workspace_of
@@ -119,6 +119,16 @@ def test_a_run_that_lacks_something(change: Json, want: dict[str, Any]) -> None:
     """Absent and null fields both get the default."""
     found = item_from(run() | change)
     assert {field: getattr(found, field) for field in want} == want
+
+
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed", "Timeout", "Cancelled"])
+def test_a_finished_run_keeps_none_of_its_output(phase):
+    printed = "é" * 2048
+    conditions = [{"type": kind, "message": printed} for kind in ("Running", "Completed")]
+    conditions.append({"type": "Scheduled", "status": "True", "lastTransitionTime": ago(7)})
+    found = item_from(run(phase=phase, status={"message": printed, "conditions": conditions}))
+    assert len(found.message.encode()) + len(found.conditions) < 512
+    assert assigned_at(found) == NOW - 7 * SECOND
 
 
 def waiting(*conditions: Json, attempt: int = 2, phase: str = "Pending") -> Json:
