@@ -21,6 +21,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import lru_cache, partial
 from http import HTTPStatus
+from math import inf
 from typing import Any, Final, Self, TypeVar
 from urllib.parse import urlencode
 
@@ -33,7 +34,7 @@ from yarl import URL
 from berth.io_log import IO_LOG
 from berth_server.api.ports import FencedError, KubeError, RefusedError
 from berth_server.kube.client.credentials import Source
-from berth_server.kube.client.errors import DisconnectedError, UnavailableError, outage, read_failure
+from berth_server.kube.client.errors import DisconnectedError, TooLargeError, UnavailableError, outage, read_failure
 from berth_server.kube.client.exchange import Response, abort
 from berth_server.kube.client.sessions import HttpSession, SessionKeeper
 from berth_server.objects.frozen import Frozen, Mutable
@@ -83,6 +84,7 @@ class _PreparedRequest(Frozen):
     uses_reserved_pool: bool
     check_fence: Callable[[], None]
     """Raises FencedError if this process may not send the request now."""
+    max_bytes: float
 
 
 class _OpenWatch(Mutable, eq=False):
@@ -155,6 +157,7 @@ class Connection:
         fenced: bool = True,
         reserved: bool = False,
         extra_seconds: float = 0.0,
+        max_bytes: float = inf,
     ) -> Response:
         """Send a request and return the response, whatever its code. After a 401, retry once with new credentials.
 
@@ -165,6 +168,7 @@ class Connection:
             RefusedError: With code 0 if no connection was made, so nothing was sent. With code 401 if the credentials
             could not be renewed.
             FencedError: This process may not write.
+            TooLargeError: The response to a GET has more than `max_bytes`.
             UnavailableError: The outcome is unknown, after a timeout or a lost connection.
         """
         is_fenced = fenced and method != "GET"
@@ -176,6 +180,7 @@ class Connection:
             timeouts=_request_timeouts(seconds, is_fenced=is_fenced),
             uses_reserved_pool=reserved,
             check_fence=partial(self._check_fence, extra_seconds) if is_fenced else _skip_fence,
+            max_bytes=max_bytes,
         )
         return await self._send(request, seconds)
 
@@ -205,8 +210,15 @@ class Connection:
     async def _read(self, request: _PreparedRequest) -> Response:
         get = self._get(request.target, request.headers, request.timeouts, reserved=request.uses_reserved_pool)
         async with get as response:
-            body = await response.read()
-            return Response.of(response.status, body, response.headers)
+            chunks = []
+            size = 0
+            async for chunk in response.content.iter_any():
+                chunks.append(chunk)
+                size += len(chunk)
+                if size > request.max_bytes:
+                    abort(response.connection)
+                    raise TooLargeError(f"the response has more than {request.max_bytes} bytes")
+            return Response.of(response.status, b"".join(chunks), response.headers)
 
     async def _write(self, request: _PreparedRequest) -> Response:
         request.check_fence()

@@ -42,6 +42,10 @@ class UnavailableError(KubeError):
         self.retry_after = retry_after
 
 
+class TooLargeError(UnavailableError):
+    """The response is larger than the caller has allowed, and was not read to its end."""
+
+
 class DisconnectedError(UnavailableError):
     """The connection was closed or reset before the response was complete."""
 

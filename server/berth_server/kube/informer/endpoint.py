@@ -7,6 +7,7 @@ Nothing is retried here. Each request raises a KubeError if it fails.
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager
 from http import HTTPStatus
+from math import inf
 from typing import Final
 from urllib.parse import quote
 
@@ -15,7 +16,7 @@ import aiohttp
 from berth_server.api.ports import KubeError, WatchEvent
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
-from berth_server.kube.client.errors import read_failure
+from berth_server.kube.client.errors import TooLargeError, read_failure
 from berth_server.kube.informer.health import ResourceHealth
 from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
@@ -26,6 +27,9 @@ from berth_server.objects.steps import ShortSteps
 
 PAGE: Final = 500
 """The number of objects that are requested for one page of a list."""
+MAX_PAGE_BYTES: Final = 32 * 2**20
+"""A larger page is requested again with fewer objects. 500 Runs with inline sources can have 128 MiB."""
+_PAGE_STEP: Final = 4
 
 
 class ResourceEndpoint:
@@ -48,6 +52,7 @@ class ResourceEndpoint:
         self._clock = clock
         self._monotonic = clock.monotonic
         self._silence = silence
+        self._page_size = PAGE
         self.older: OlderApi | None = None
         """How an older cluster serves the resource, or None if the cluster serves it as Berth declares it."""
         self.is_inside_event = False
@@ -86,13 +91,24 @@ class ResourceEndpoint:
 
     async def fetch_page(self, continue_token: str) -> ListPage:
         """Return one page of the list of all objects. The token is empty for the first page."""
-        params = {"limit": str(PAGE), **self._selector_params()}
+        params = self._selector_params()
         if continue_token:
             params["continue"] = continue_token
         accept = METADATA_LIST if self._followed.metadata_only else JSON_TYPE
-        answer = await self._connection.request("GET", self.api.path(), params=params, accept=accept)
-        # A 410 means that the continue token expired. The list restarts, as after any other failure.
-        return page_of(answer)
+        while True:
+            limited = {"limit": str(self._page_size), **params}
+            max_bytes = MAX_PAGE_BYTES if self._page_size > 1 else inf
+            try:
+                answer = await self._connection.request(
+                    "GET", self.api.path(), params=limited, accept=accept, max_bytes=max_bytes
+                )
+            except TooLargeError:
+                self._page_size = max(self._page_size // _PAGE_STEP, 1)
+                continue
+            if len(answer.body) * _PAGE_STEP**2 < MAX_PAGE_BYTES:  # the large objects are past
+                self._page_size = min(self._page_size * _PAGE_STEP, PAGE)
+            # A 410 means that the continue token expired. The list restarts, as after any other failure.
+            return page_of(answer)
 
     async def fetch_namespace_metadata(self, namespace: str) -> ListPage:
         """Return the first page of one namespace's objects, with only their metadata."""

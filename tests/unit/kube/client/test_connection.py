@@ -19,6 +19,7 @@ from aiohttp.test_utils import RawTestServer
 from berth_server.api.ports import FencedError, KubeError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import TooLargeError
 from berth_server.kube.client.sessions import Sockets
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LeaseClient
@@ -81,6 +82,14 @@ async def test_the_trace_is_asked_for_each_request(tmp_path: Path) -> None:
     assert [headers.get("traceparent") for headers in seen] == [None, TRACEPARENT, TRACEPARENT]
     assert {headers["User-Agent"] for headers in seen} == {"berth-tests"}
     assert {headers["Authorization"] for headers in seen} == {"Bearer secret"}
+
+
+async def test_a_response_past_its_limit_is_refused_and_the_next_is_read(tmp_path):
+    async with answering([], tmp_path) as source, Connection(source, "berth-tests") as connection:
+        body = (await connection.request("GET", "/")).body
+        with pytest.raises(TooLargeError):
+            await connection.request("GET", "/", max_bytes=len(body) - 1)
+        assert (await connection.request("GET", "/", max_bytes=len(body))).body == body
 
 
 async def test_nothing_is_traced_by_default(tmp_path: Path) -> None:
