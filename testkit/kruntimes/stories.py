@@ -74,6 +74,10 @@ class Story:
         self.has_caller = self.rng.random() < 0.75
         """A caller takes any Pod that Berth allows. The driver would mostly choose a workspace's own Pod anyway."""
         self.crashes_while_binding = False
+        self.denies_first_binds = False
+        """Whether the first Run of a shared workspace is not bound before the next restart, so that others pass it."""
+        self.first_runs: dict[str, str] = {}
+        """By shared workspace. A restart makes the name empty."""
         self.step_seconds = [2, 3, 4, 12]
         self.leaderless_until = 0
         self.is_their_turn = False
@@ -100,7 +104,9 @@ class Story:
                 [self.upgrade_node, self.stall_watch],
             ]
         )
-        self.crashes_while_binding = self.upgrade_node in faults
+        is_shared = self.share_workspace in work
+        self.crashes_while_binding = self.upgrade_node in faults or (is_shared and self.fail_over in faults)
+        self.denies_first_binds = is_shared and self.restart_all in faults
         if self.delay_workflows in faults:
             self.step_seconds = [12]  # a quicker first step is a known limit
         clean_ups = rng.choice([0.1, 1.0, 1.0, 1.0])
@@ -186,6 +192,8 @@ class Story:
 
     async def _answer_writes(self) -> None:
         store = self.store
+        if self.denies_first_binds:
+            self._deny_first_binds()
         is_binding = any(write.status.get("assignedPod") and not write.answer.done() for write in store.writes)
         if is_binding and self.crashes_while_binding and self.rng.random() < 0.3:
             await self.fail_over()
@@ -201,10 +209,17 @@ class Story:
             elif self.rng.random() >= self.write_faults:
                 await store.answer(write)
             elif (fault := self.rng.random()) < 0.1:
-                store.refuse(write, RefusedError("denied", code=403, reason="Forbidden"))
+                store.refuse(write, _denial())
             elif fault < 0.6:
                 store.lose(write)
         await rest()
+
+    def _deny_first_binds(self) -> None:
+        binds = [write for write in self.store.writes if write.status.get("assignedPod") and not write.answer.done()]
+        for write in binds:
+            run = write.ref.name
+            if run in self.workspace_of_run and self.first_runs.setdefault(self.workspace_of_run[run], run) == run:
+                self.store.refuse(write, _denial())
 
     # --- what users do -----------------------------------------------------------------------------------------
 
@@ -314,6 +329,7 @@ class Story:
         for replica in self.replicas:
             await self._kill(replica)
         self.replicas = [await self._new_replica() for _ in range(2)]
+        self.first_runs = dict.fromkeys(self.first_runs, "")
         self.leaderless_until = self.tick + self.rng.choice([0, 3])
 
     async def upgrade_node(self) -> None:
@@ -355,6 +371,10 @@ class Story:
     def _pick(self, names) -> list[str]:
         choices = sorted(names)
         return [self.rng.choice(choices)] if choices else []
+
+
+def _denial() -> RefusedError:
+    return RefusedError("denied", code=403, reason="Forbidden")
 
 
 async def _bind_to_any(berth: Harness, run: str, pods: list[str]) -> None:
