@@ -23,25 +23,19 @@ async def test_no_run_misses_its_files(seed, part):
 
 # The last column is a seed that catches the defect. If the stories change, the search goes on from there.
 DEFECTS = {
-    "a person's": (
-        workspace.workspace_of,
-        "any(owner.controller for owner in metadata.owner_references or ())",
-        "True",
-        0,
-    ),
-    "released": (workspace.workspace_of, " and not is_ending", "", 0),
-    "a Run was seen": (first_use.is_unused, "if related(USE, namespace, workspace.name):", "if False:", 0),
-    "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 0),
-    "unwatched": (first_use.is_unused, "return is_watched or", "return True or", 0),
-    "another Run's move": (first_use._may_move_again, "workspace.first_run == run.uid and ", "", 0),
+    "a person's": (workspace._may_move, "return has_controller or is_unbound", "return True", 0),
+    "released": (workspace._may_move, 'status.phase == "Released" or ', "", 23),
+    "a Run was seen": (first_use.is_unused, "if related(USE, namespace, workspace.name):", "if False:", 70),
+    "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 67),
+    "unwatched": (first_use.is_unused, "return is_watched or", "return True or", 4),
+    "another Run's move": (first_use._may_move_again, "workspace.first_run == run.uid and ", "", 25),
     "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 65),
-    "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 0),
-    "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 0),
+    "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 91),
+    "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 32),
     "another controller": (first_use._looks_untouched, " and not _is_alone(run):", " and False:", 137),
-    "used since": (first_use._looks_untouched, "idle_since <= workspace.created + _TIME_TO_BIND and ", "", 6),
-    "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + _TIME_TO_BIND", "", 0),
-    "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 0),
-    "a reservation": (workspace_placement._filter_by_workspace, "if assumption is None", "if True", 0),
+    "used since": (first_use._looks_untouched, "idle_since <= workspace.created + TIME_TO_BIND and ", "", 6),
+    "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + TIME_TO_BIND", "", 93),
+    "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 36),
     "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 25),
 }
 
