@@ -48,7 +48,7 @@ def _current(kind: str, value: Any) -> Any:
     return value
 
 
-# --- the versions up to 0.11.0, in which a Run did not always wait for its workspace ----------------------------------
+# --- the rules of the versions up to 0.11.0 ---------------------------------------------------------------------------
 
 
 def shows_workspace_binding(related: Iterable[Related]) -> bool:
@@ -60,17 +60,19 @@ def shows_workspace_binding(related: Iterable[Related]) -> bool:
     )
 
 
-def ignoring_unbound_workspaces(config: Config) -> Config:
-    """Return the configuration that these versions followed if they had not concluded that."""
+def with_old_rules(config: Config, *, ignores_unbound: bool) -> Config:
+    """Return the configuration with which today's plugins decide as these versions did."""
     if config.run_mode == "off":
         return config
-    return replace(config, profiles=tuple(map(_with_unbound_ignored, config.profiles)))
+    profiles = (_with_old_plugins(each, ignores_unbound=ignores_unbound) for each in config.profiles)
+    return replace(config, profiles=tuple(profiles))
 
 
-def _with_unbound_ignored(profile: ProfileConfig) -> ProfileConfig:
+def _with_old_plugins(profile: ProfileConfig, *, ignores_unbound: bool) -> ProfileConfig:
     plugins = {plugin.name: plugin for plugin in profile.plugins}
+    plugins["LeavingPods"] = PluginConfig("LeavingPods", enabled=False)  # they stored a leaving Pod without its slots
     given = plugins.get("WorkspacePlacement", PluginConfig("WorkspacePlacement"))
-    if given.arguments.get("unbound") != "wait":
+    if ignores_unbound and given.arguments.get("unbound") != "wait":
         plugins[given.name] = replace(given, arguments={**given.arguments, "unbound": "ignore"})
     return replace(profile, plugins=tuple(plugins.values()))
 
