@@ -37,7 +37,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 DATA = runtime.NAMESPACE
 PODS = 3
 LOAD = PODS * runtime.SLOTS + 1
-IS_TERMINATING = "jsonpath={.metadata.deletionTimestamp}"
 IS_TAKEN_OVER = f"jsonpath={{.metadata.ownerReferences[?(@.controller==true)].name}}={NAME}"
 DRAIN, _, ROLL_OUT, SHRINK, *_ = markdown.examples("tasks/change-a-runtime", "sh")
 TURN_OFF = f"helm upgrade berth {CHART} -n {NAMESPACE} --set guard.enabled=false"
@@ -105,6 +104,12 @@ class Stage:
         (name,) = released
         await self.terminal.output(f"kubectl -n {DATA} wait pod {name} --for '{IS_TAKEN_OVER}'")
         return name
+
+    async def until_gone(self, pods):
+        """Unlike `until`, this accepts that they go with their Runs."""
+        async with asyncio.timeout(90):
+            while pods & await self.living():  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
 
     async def living(self):
         pods = (await self.pool.api.send("GET", path_of("Pod", DATA)))["items"]
@@ -235,12 +240,13 @@ async def test_a_released_pod_stops_no_drain_and_goes_only_with_the_guard(stage)
     released = await stage.release_one()
     await stage.terminal.output("kubectl drain worker-1 --dry-run=server --timeout=60s")
 
+    replicas = await stage.living() - {released}
     await stage.terminal.output(f"kubectl -n {DATA} delete deployment runtime-python --cascade=foreground --wait=false")
-    await stage.terminal.output(f"kubectl -n {DATA} wait pods -l pod-template-hash --for {IS_TERMINATING}")
-    assert await stage.living() == {released}
+    await stage.until_gone(replicas)
+    assert released in await stage.living()
 
     await stage.terminal.output(f"helm rollback berth 1 -n {NAMESPACE}")
-    await stage.terminal.output(f"kubectl -n {DATA} wait pods --all --for {IS_TERMINATING} --timeout=90s")
+    await stage.until_gone({released})
 
 
 @pytest.mark.parametrize("removal", [TURN_OFF, UNINSTALL], ids=["turned off", "uninstalled"])
