@@ -23,7 +23,12 @@ async def test_no_run_misses_its_files(seed, part):
 
 # The last column is a seed that catches the defect. If the stories change, the search goes on from there.
 DEFECTS = {
-    "a person's": (workspace._may_move, "return has_controller or is_unbound", "return True", 0),
+    "a person's": (
+        workspace.workspace_of,
+        "any(owner.controller for owner in metadata.owner_references or ())",
+        "True",
+        0,
+    ),
     "released": (workspace._may_move, 'status.phase == "Released" or ', "", 23),
     "a Run was seen": (first_use.is_unused, "if related(USE, namespace, workspace.name):", "if False:", 70),
     "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 67),
