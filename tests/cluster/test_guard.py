@@ -108,7 +108,7 @@ class Stage:
     async def until_gone(self, pods):
         """Unlike `until`, this accepts that they go with their Runs."""
         async with asyncio.timeout(90):
-            while pods & await self.living():  # noqa: ASYNC110
+            while pods & await self.living():
                 await asyncio.sleep(0.2)
 
     async def living(self):
