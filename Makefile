@@ -294,6 +294,7 @@ test-random: venv ## A part of each long random test
 # Berth's main job on a real API server: Runs, Pods, gangs, callers, a failover, and the chart.
 MAIN := tests/chart $(patsubst %,tests/cluster/test_%.py,design lifecycle shares rescue_policy pods groups gang_lifecycle waiting group_service leadership chart)
 MAIN += $(patsubst %,'tests/cluster/test_silent_links.py::test_a_silent_link[%]',standby-to-api-server standby-to-leader handover)
+MAIN += 'tests/cluster/test_guard.py::test_no_task_session_or_workflow_fails_or_hangs[roll_out]'
 
 .PHONY: main-programs test-main
 main-programs: apiserver apiserver-1.34 helm promtool

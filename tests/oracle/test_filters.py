@@ -153,9 +153,7 @@ P1, P2, NODE = runtime_pod("p1"), runtime_pod("p2"), runtime_pod("n1", runtime="
         pytest.param(None, "ignore", {}, id="absent"),
         pytest.param(None, "wait", dict.fromkeys(("p1", "p2"), "WorkspaceNotFound"), id="absent, wait"),
         pytest.param(workspace("w", phase="Pending"), "ignore", {}, id="pending"),
-        pytest.param(
-            workspace("w", phase="Pending"), "wait", dict.fromkeys(("p1", "p2"), "WorkspacePending"), id="pending, wait"
-        ),
+        pytest.param(workspace("w", phase="Pending"), "wait", {}, id="never bound, so its first Run binds it"),
         pytest.param(workspace("w", phase="Bound"), "ignore", {}, id="bound to no Pod"),
         pytest.param(
             workspace("w", phase="Bound", boundPod=""),

@@ -1,0 +1,196 @@
+"""The real guard around one fake Runtime Pod, on a virtual clock."""
+
+import asyncio
+import json
+from functools import wraps
+
+import msgspec
+from aiohttp.test_utils import make_mocked_request
+from prometheus_client import CollectorRegistry
+
+from berth_server.api.ports import (
+    GoneError,
+    Listing,
+    NotFoundError,
+)
+from berth_server.guard.admission import Admission
+from berth_server.guard.mark import GuardedPod
+from berth_server.guard.metrics import GuardMetrics
+from berth_server.guard.upkeep import Upkeep
+from berth_server.guard.view import FOLLOWS, GuardView
+from berth_server.guard.webhook import Webhook
+from berth_server.guard.work import GuardedRun, GuardedWorkspace
+from berth_server.kube.memory.edits import merge_patch
+from berth_server.objects.clock import SECOND
+from berth_server.objects.timestamps import format_time, instant
+from testkit.fakes.log import NullLog
+from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
+
+NAME = "runtime-py-1"
+LABELS = {"runtime": "py", "app": "kruntimes-py", "pod-template-hash": "h"}
+EVICTION = {"operation": "CREATE", "resource": {"resource": "pods"}, "subResource": "eviction"}
+DELETION = {
+    "operation": "DELETE",
+    "resource": {"resource": "pods"},
+    "userInfo": {"username": "system:serviceaccount:kube-system:replicaset-controller"},
+}
+BINDING = {
+    "operation": "UPDATE",
+    "resource": {"resource": "persistentworkspaces"},
+    "subResource": "status",
+    "object": {"status": {"boundPod": NAME}},
+    "oldObject": {},
+}
+UNINSTALL = {"operation": "CREATE", "resource": {"resource": "configmaps"}}
+REPLICA_SET = {"kind": "ReplicaSet", "name": "runtime-py", "uid": "rs", "controller": True}
+
+
+class World:
+    """A Pod and its work, and a guard with a timeout of 300 s. It stands in for the `GuardClient` and the `Store`."""
+
+    def __init__(self):
+        self.clock = LoopClock(asyncio.get_running_loop())
+        metadata = {"namespace": "data", "name": NAME, "uid": "u", "resourceVersion": "1", "labels": LABELS}
+        metadata["ownerReferences"] = [REPLICA_SET]
+        self.pod = {"metadata": metadata, "status": {"phase": "Running"}}
+        self.has_rival = False
+        self.replicas = 0
+        """Of the Pod's ReplicaSet."""
+        self.read_seconds = 0
+        self.write_seconds = 0
+        self.behind = set()
+        """The kinds whose watches lack a change."""
+        self.faults = []
+        """What the next writes raise."""
+        self.writes = 0
+        self.events = []
+        self.registry = CollectorRegistry()
+        self.view = GuardView(self, self.clock)
+        self.upkeep = Upkeep(self, self.view, self.clock, NullLog(), GuardMetrics(self.registry), events=True)
+        self.watches_end = asyncio.Event()
+        self.restart(timeout=300)
+
+    def restart(self, timeout):
+        admission = Admission(self, self.view, self.clock, NullLog(), timeout)
+        self.webhook = Webhook(admission, lambda: b"secret", lambda: self.view.is_complete)
+
+    @property
+    def lost(self):
+        return self.registry.get_sample_value("berth_guard_lost_runs_total")
+
+    @property
+    def state(self):
+        if "deletionTimestamp" in self.pod["metadata"]:
+            return "deleted"
+        if "pod-template-hash" not in self.pod["metadata"]["labels"]:
+            return "released"
+        return "closed" if "berth.dev/leaving" in self.pod["metadata"].get("annotations", {}) else "open"
+
+    def change(self, patch):
+        self.pod = merge_patch(self.pod, patch)
+        self.view.apply(msgspec.convert(self.pod, GuardedPod))
+
+    def add_sibling(self, name, patch=None):
+        pod = merge_patch(self.pod, {"metadata": {"name": name, "uid": name}})
+        self.view.apply(msgspec.convert(merge_patch(pod, patch or {}), GuardedPod))
+
+    def set_run(self, name="a", phase="Running", mode="task", namespace="data", workspace="", **status):
+        metadata = {"namespace": namespace, "name": name, "uid": name}
+        spec = {"mode": {mode: {}}, "workspace": {"name": workspace}}
+        status = {"phase": phase, "assignedPod": NAME, **status}
+        self.view.apply(msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun))
+
+    def set_workspace(self, *, unused_for=None, **status):
+        """Report a workspace as kruntimes does. It is in use unless `unused_for` has seconds."""
+        last_use = format_time(instant(self.clock.wall() - (unused_for or 0) * SECOND))
+        conditions = [{"type": "InUse", "status": str(unused_for is None)}]
+        status = {"phase": "Bound", "boundPod": NAME, "lastUsedTime": last_use, "conditions": conditions, **status}
+        metadata = {"namespace": "data", "name": "w", "uid": "w"}
+        self.view.apply(msgspec.convert({"metadata": metadata, "status": status}, GuardedWorkspace))
+
+    async def post(self, body, path="/secret", headers=None):
+        call = make_mocked_request("POST", path, headers, payload=Payload(body))
+        return await self.webhook(call)
+
+    async def ask(self, request):
+        """Return the refusal, or "" if the request is allowed."""
+        response = json.loads((await self.post(review(request))).body)["response"]
+        assert response["uid"] == "r"
+        assert response["allowed"] or response["status"]["code"] == 429
+        return "" if response["allowed"] else response["status"]["message"]
+
+    async def keep_evicting(self, seconds):
+        for _ in range(seconds // 5):
+            await self.ask(EVICTION)
+            await asyncio.sleep(5)
+
+    async def list(self, kind):
+        yield Listing(kind, 1, [msgspec.convert(self.pod, GuardedPod)] if kind == "Pod" else [])
+
+    async def watch(self, _kind, _since):
+        await self.watches_end.wait()
+        self.watches_end.clear()
+        raise GoneError("too old")
+        yield
+
+    async def version_to_reach(self, kind, _since):
+        return 2 if kind in self.behind else 1
+
+    async def is_other_scheduler_running(self, _now):
+        return self.has_rival
+
+    async def replicas_of_controller(self, _pod):
+        return self.replicas
+
+    async def read(self, _namespace, name):
+        await asyncio.sleep(self.read_seconds)
+        if name != self.pod["metadata"]["name"]:
+            raise NotFoundError(name)
+        return msgspec.convert(self.pod, GuardedPod)
+
+    async def write(self, _pod, mark):
+        await asyncio.sleep(self.write_seconds)
+        if self.faults:
+            raise self.faults.pop()
+        self.writes += 1
+        self.change({"metadata": mark.as_metadata()})
+
+    async def delete(self, _pod=None):
+        if self.faults:
+            raise self.faults.pop()
+        self.change({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
+
+    async def report(self, _pod, _type, reason, _note, _now):
+        self.events.append(reason)
+
+
+class Payload:
+    def __init__(self, body):
+        self._chunks = [b"", body]
+
+    async def readany(self):
+        return self._chunks.pop()
+
+    def set_read_chunk_size(self, _size):
+        pass
+
+
+def review(request):
+    return json.dumps({"request": {"uid": "r", "namespace": "data", "name": NAME, "userInfo": {}} | request}).encode()
+
+
+def in_virtual_time(test):
+    async def play(arguments):
+        made = World()
+        tasks = [asyncio.create_task(made.view.follow(each.kind)) for each in FOLLOWS]
+        tasks.append(asyncio.create_task(made.upkeep.run(asyncio.Event())))
+        await asyncio.sleep(0.5)
+        await test(**arguments | {"world": made})
+        assert not any(task.done() for task in tasks)
+
+    @wraps(test)
+    def run(**arguments):
+        with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+            runner.run(play(arguments))
+
+    return run
