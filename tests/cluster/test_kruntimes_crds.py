@@ -236,7 +236,7 @@ async def is_accepted(cluster, manifest, change):
         pytest.param(SESSION | DRAIN, {"spec": IMMEDIATE}, True, id="a draining session is terminated"),
         pytest.param(SESSION | IMMEDIATE, {"spec": DRAIN}, False, id="a terminated session drains"),
         pytest.param(SESSION | {"workspace": {"name": "w"}}, {}, False, id="a session with a workspace"),
-        pytest.param({"mode": {"sesion": {}}}, {}, False, id="a misspelled mode"),
+        pytest.param({"mode": {"sesion": {}}}, {}, False, id="a misspelled mode"),  # codespell:ignore
         pytest.param({"mode": {"session": {"idleTimeoutSeconds": 5}}}, {}, False, id="a session of 0.0.5"),
         pytest.param(FUNCTION | {"source": {"inline": "x"}}, {}, False, id="a function without inlinePath"),
         pytest.param(FUNCTION | {"source": {"inline": "x", "inlinePath": "a.py"}}, {}, True, id="an inline function"),

@@ -30,7 +30,7 @@ def ask(tmp_path, *files, verb="simulate", flags=(), pods=True):
     ("spec", "want_text"),
     [
         pytest.param({"mode": {"Session": {}}}, 'did you mean "session"?', id="a capital"),
-        pytest.param({"mode": {"sesion": {}}}, 'did you mean "session"?', id="a lost letter"),
+        pytest.param({"mode": {"sesion": {}}}, 'did you mean "session"?', id="a lost letter"),  # codespell:ignore
         pytest.param({"mode": {"sandbox": {}}}, "a mode is task, function or session", id="another word"),
         pytest.param({"mode": {"task": {}, "workspace": {"name": "w"}}}, "spec.mode.workspace", id="misplaced"),
         pytest.param({"modes": {"session": {}}}, 'did you mean "mode"?', id="modes"),
@@ -43,7 +43,7 @@ def ask(tmp_path, *files, verb="simulate", flags=(), pods=True):
         pytest.param(TASK | {"workSpace": {"name": "w"}}, 'did you mean "workspace"?', id="workSpace"),
         pytest.param(TASK | {"worksapce": {"name": "w"}}, 'did you mean "workspace"?', id="worksapce"),
         pytest.param(TASK | {"persistentWorkspaceName": "w"}, 'did you mean "workspace"?', id="a longer name"),
-        pytest.param(TASK | {"workspace": {"nmae": "w"}}, "a workspace needs a name", id="a workspace without a name"),
+        pytest.param(TASK | {"workspace": {"nmea": "w"}}, "a workspace needs a name", id="a workspace without a name"),
         pytest.param(TASK | {"workspace": {"name": "w"}}, "WorkspaceNotFound", id="a workspace that is missing"),
     ],
 )
