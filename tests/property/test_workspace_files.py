@@ -37,7 +37,7 @@ DEFECTS = {
     "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 65),
     "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 91),
     "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 32),
-    "another controller": (first_use._looks_untouched, " and not _is_alone(run):", " and False:", 137),
+    "another controller": (first_use._looks_untouched, "else _is_alone(run)", "else True", 137),
     "used since": (first_use._looks_untouched, "idle_since <= workspace.created + TIME_TO_BIND and ", "", 6),
     "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + TIME_TO_BIND", "", 93),
     "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 36),
