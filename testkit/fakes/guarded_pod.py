@@ -133,7 +133,7 @@ class World:
         raise GoneError("too old")
         yield
 
-    async def version_to_reach(self, kind, _since):
+    async def last_served_change(self, kind, _since):
         return 2 if kind in self.behind else 1
 
     async def is_other_scheduler_running(self, _now):

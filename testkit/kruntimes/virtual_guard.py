@@ -54,7 +54,7 @@ class VirtualGuard:
     async def work(self) -> bool:
         return False
 
-    async def version_to_reach(self, _kind: str, since: int) -> int:
+    async def last_served_change(self, _kind: str, since: int) -> int:
         return since
 
     # --- the client ---------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from testkit.cluster.api import WritableKubernetesStore, admin
+from testkit.cluster.api import WritableKubernetesStore, admin, path_of
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import Cluster
 from testkit.contracts.store import StoreContract, Subject
@@ -53,3 +53,17 @@ async def test_the_version_to_reach_is_that_of_the_last_write(shared_cluster, mo
         await api.new_namespace()
         for scope in (namespace, ""):
             assert await store.version_to_reach("Run", before, scope) == int(created[1]["metadata"]["resourceVersion"])
+
+
+@pytest.mark.parametrize("release", ["1.38", "1.34"])
+async def test_a_quiet_watch_need_only_reach_its_last_change(bare_cluster_of, release):
+    """The etcd of 1.34 is too old to tell the watch cache of writes to other resources."""
+    async with admin(bare_cluster_of(release)) as api:
+        store, namespace = WritableKubernetesStore(api.connection), await api.new_namespace()
+        before = await store.newest("Pod")
+        metadata = {"name": "a", "labels": {"runtime": "python"}}
+        pod = {"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "c"}]}}
+        created = await api.send("POST", path_of("Pod", namespace), pod)
+        await api.new_namespace()
+        want = int(created["metadata"]["resourceVersion"])
+        assert [await store.last_served_change("Pod", since) for since in (before, want)] == [want, want]

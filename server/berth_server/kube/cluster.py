@@ -93,6 +93,10 @@ class KubernetesStore(Store):
     async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:
         return await self._informers[kind].version_to_reach(since, namespace)
 
+    async def last_served_change(self, kind: str, since: int) -> int:
+        """Return the version that a watch at `since` must reach to show all that a new watch would show."""
+        return await self._informers[kind].last_served_change(since)
+
     def busy(self) -> bool:
         """Whether many writes were sent just now. The event recorder then delays Kubernetes Events."""
         return self._sender.is_busy()

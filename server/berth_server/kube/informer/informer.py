@@ -47,6 +47,8 @@ and the resource version does not expire.
 """
 PROBE_SECONDS: Final = 3
 """The shortest watch that gets a bookmark. The server sends it about two seconds before the timeout."""
+_QUIET_SECONDS: Final = 1
+"""The shortest timeout of a watch."""
 SILENCE_SECONDS: Final = 45.0
 """A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
 _FULL_WATCH_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
@@ -304,6 +306,33 @@ class Informer:
                         last_change = max(last_change, event.version)
                     if event.version >= until:
                         return last_change
+        return until
+
+    async def last_served_change(self, since: int) -> int:
+        """Like `version_to_reach`, but takes the word of the API server's watch cache. Raises a KubeError.
+
+        That cache may not get to the version of a list for minutes if the resource is quiet, as with an older etcd, or
+        if another API server has answered the list. So it is enough that a second watch runs out without any change.
+        """
+        until = await self.newest()
+        if since == _NO_VERSION:
+            return until
+
+        while since < until:
+            opened_at = self._monotonic()
+            version_at_open = since
+            async with aclosing(self._endpoint.stream(since, _QUIET_SECONDS, feeds_view=False)) as events:
+                async for event in events:
+                    if event.version == _NO_VERSION:
+                        return until
+                    if event.type is not EventType.BOOKMARK:
+                        since = max(since, event.version)
+                    if event.version >= until:
+                        return min(since, until)
+            if self._monotonic() - opened_at < _QUIET_SECONDS * 0.9:
+                return until  # the API server has ended the watch early, and may have had more to send
+            if since == version_at_open:
+                return since
         return until
 
     # --- backoff --------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
-from berth_server.api.ports import GoneError
+from berth_server.api.ports import GoneError, KubeError
 from berth_server.kube.client.errors import DisconnectedError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
@@ -145,6 +145,36 @@ async def test_the_last_change_is_earlier_than_the_newest_version_only_with_proo
     await clock.run_for(0.1)
     assert await asking == want
     assert informer.age() >= 20, "the short watch does not feed the view"
+
+
+@pytest.mark.parametrize(
+    ("since", "watches", "want"),
+    [
+        pytest.param(20, [], 20, id="already there"),
+        pytest.param(SEEN, [Watch(lives=1)], SEEN, id="a quiet resource"),
+        pytest.param(SEEN, [Watch([bookmark(19)], lives=1)], SEEN, id="a cache that does not get to the list"),
+        pytest.param(SEEN, [Watch([modified(9), bookmark(20)])], 9, id="a cache that does"),
+        pytest.param(SEEN, [Watch([modified(9), modified(21)])], 20, id="a later change"),
+        pytest.param(
+            SEEN,
+            [Watch([modified(9)], 1), Watch([modified(12)], 1), Watch(lives=1)],
+            12,
+            id="more than one watch shows",
+        ),
+        pytest.param(SEEN, [Watch(lives=0.1)], 20, id="closed early"),
+        pytest.param(SEEN, [Watch(lives=1, lost=True)], None, id="a lost connection"),
+        pytest.param(SEEN, [Watch([b'{"type":"ERROR","object":{"code":410}}\n'])], None, id="too old"),
+        pytest.param(SEEN, [Watch([b'{"type":"ADDED","object":{}}\n'], lives=1)], 20, id="an unknown version"),
+        pytest.param(0, [Watch(lives=1)], 20, id="during a list"),
+    ],
+)
+async def test_only_a_watch_that_runs_out_without_a_change_shows_that_none_is_left(since, watches, want):
+    clock = FakeClock()
+    server = Server(clock, watches, 20)
+    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, server, new_metrics(), NullLog(), clock)
+    asking = asyncio.create_task(informer.last_served_change(since))
+    await clock.run_for(4)
+    assert isinstance(asking.exception(), KubeError) if want is None else asking.result() == want
 
 
 @pytest.mark.parametrize(
