@@ -170,6 +170,7 @@ class Story:
         if has_leader and not self.is_their_turn and not role.leader:
             await self._deliver(first, ["Pod", "Run"])
             role.leader = True
+            first.berth.service.scheduler.binding.pre_binder.take_over()
 
     async def _deliver(self, replica: _Replica, kinds: list[str]) -> None:
         if "Run" in kinds and replica.has_lost_runs:

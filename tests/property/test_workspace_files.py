@@ -7,6 +7,7 @@ import pytest
 
 from berth_server.kinds.run import first_use, workspace, workspace_history
 from berth_server.kinds.run.plugins import workspace_placement
+from berth_server.placement.binding.pre_bind import PreBindPlugins
 from testkit.kruntimes.stories import play_stories
 from testkit.sampling import sampled
 
@@ -30,17 +31,18 @@ DEFECTS = {
         0,
     ),
     "released": (workspace._may_move, 'status.phase == "Released" or ', "", 23),
-    "a Run was seen": (first_use.is_unused, "if related(USE, namespace, workspace.name):", "if False:", 70),
+    "a Run was seen": (first_use.is_unused, "if related(USE, namespace, workspace.name):", "if False:", 86),
     "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 67),
     "unwatched": (first_use.is_unused, "return is_watched or", "return True or", 4),
     "another Run's move": (first_use._may_move_again, "workspace.first_run == run.uid and ", "", 25),
-    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 65),
+    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 116),
     "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 91),
-    "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 32),
+    "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 35),
     "another controller": (first_use._looks_untouched, "else _is_alone(run)", "else True", 137),
     "used since": (first_use._looks_untouched, "idle_since <= workspace.created + TIME_TO_BIND and ", "", 6),
     "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + TIME_TO_BIND", "", 93),
     "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 36),
+    "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 1483),
     "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 25),
 }
 
