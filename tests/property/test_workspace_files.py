@@ -40,10 +40,10 @@ DEFECTS = {
     "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 35),
     "another controller": (first_use._looks_untouched, "else _is_alone(run)", "else True", 137),
     "used since": (first_use._looks_untouched, "idle_since <= workspace.created + TIME_TO_BIND and ", "", 6),
-    "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + TIME_TO_BIND", "", 93),
+    "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + TIME_TO_BIND", "", 202),
     "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 36),
     "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 1483),
-    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 25),
+    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 35),
 }
 
 
