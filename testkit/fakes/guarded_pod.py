@@ -100,12 +100,12 @@ class World:
         status = {"phase": phase, "assignedPod": NAME, **status}
         self.view.apply(msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun))
 
-    def set_workspace(self, *, unused_for=None, **status):
+    def set_workspace(self, *, unused_for=None, owner="", **status):
         """Report a workspace as kruntimes does. It is in use unless `unused_for` has seconds."""
         last_use = format_time(instant(self.clock.wall() - (unused_for or 0) * SECOND))
         conditions = [{"type": "InUse", "status": str(unused_for is None)}]
         status = {"phase": "Bound", "boundPod": NAME, "lastUsedTime": last_use, "conditions": conditions, **status}
-        metadata = {"namespace": "data", "name": "w", "uid": "w"}
+        metadata = {"namespace": "data", "name": "w", "uid": "w", "ownerReferences": [{"kind": owner}]}
         self.view.apply(msgspec.convert({"metadata": metadata, "status": status}, GuardedWorkspace))
 
     async def post(self, body, path="/secret", headers=None):

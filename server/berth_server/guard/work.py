@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.run.objects import RUN, WORKSPACES
-from berth_server.kinds.run.workspace_use import FOR_EVER, in_use_until
+from berth_server.kinds.run.workspace_use import FOR_EVER, PLACED, in_use_until
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.plural import counted, joined
 from berth_server.objects.resources import Identity, Resource
@@ -30,6 +30,8 @@ class Work(Frozen):
     """When the Pod need no longer wait for it, in wall microseconds."""
     workspace: str = ""
     """The workspace of a Run."""
+    may_await_first_step: bool = False
+    """Whether it is a job's workspace that has an unfinished Run, and that Berth has not placed."""
 
 
 class _Named(msgspec.Struct, frozen=True, gc=False):
@@ -68,6 +70,14 @@ class GuardedRun(Resource, frozen=True):
         return Work(*identity, status.assigned_pod, status.assigned_pod_uid, FOR_EVER, self.spec.workspace.name)
 
 
+class _Owner(msgspec.Struct, frozen=True, gc=False):
+    kind: str = ""
+
+
+class _WorkspaceMeta(Identity, frozen=True, rename="camel"):
+    owner_references: list[_Owner] | None = None
+
+
 class _WorkspaceStatus(msgspec.Struct, frozen=True, rename="camel"):
     phase: str = ""
     bound_pod: str = ""
@@ -80,7 +90,7 @@ class GuardedWorkspace(Resource, frozen=True):
     """The fields of a PersistentWorkspace that the guard reads."""
 
     kind: ClassVar[str] = WORKSPACES.name
-    metadata: Identity  # type: ignore[assignment]
+    metadata: _WorkspaceMeta  # type: ignore[assignment]
     status: _WorkspaceStatus = _WorkspaceStatus()
 
     def as_work(self) -> Work | None:
@@ -90,7 +100,10 @@ class GuardedWorkspace(Resource, frozen=True):
         if status.phase != "Bound" or until is None:
             return None
         identity = self.kind, self.metadata.namespace, self.metadata.name
-        return Work(*identity, status.bound_pod, status.bound_pod_uid, until)
+        is_of_job = any(owner.kind == "WorkflowRun" for owner in self.metadata.owner_references or ())
+        is_placed = any(each.get("type") == PLACED for each in status.conditions or ())
+        is_waiting = until == FOR_EVER and is_of_job and not is_placed
+        return Work(*identity, status.bound_pod, status.bound_pod_uid, until, may_await_first_step=is_waiting)
 
 
 def describe(work: list[Work]) -> str:

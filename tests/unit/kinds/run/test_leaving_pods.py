@@ -69,6 +69,27 @@ async def test_a_job_finishes_on_its_released_pod_and_nothing_else_starts_there(
         assert (list(kruntimes.runtimeds), kruntimes.journal.interrupted) == ([NEW], [])
 
 
+@pytest.mark.costly
+async def test_a_first_step_does_not_keep_the_only_pod_from_being_replaced():
+    """In a drain, and under a full quota, the replacement comes only when the leaving Pod has gone."""
+    async with virtual_cluster() as cluster:
+        kruntimes = cluster.kruntimes
+        guard = VirtualGuard(cluster)
+        cluster.berth.put(as_replica(b.runtime_pod(OLD, capacity={"runs": 4})))
+        jobs = {"build": manifests.job(5, 5), "test": manifests.job(5, 5, needs=["build"])}
+        await kruntimes.create(manifests.workflow_run("ci", **jobs))
+        await cluster.run_for(2)
+        await guard.release(OLD)
+        for _ in range(100):
+            await cluster.run_for(1)
+            await guard.step()
+            if not kruntimes.runtimeds:
+                cluster.berth.put(as_replica(b.runtime_pod(NEW)))
+
+        assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+        assert [start.pod for start in kruntimes.journal.starts] == [OLD, OLD, NEW, NEW]
+
+
 async def history(seed, annotations):
     """Return what the scheduler has decided, and what it shows, after each round of random events."""
     rng = Random(seed)
