@@ -94,11 +94,14 @@ class World:
         pod = merge_patch(self.pod, {"metadata": {"name": name, "uid": name}})
         self.view.apply(msgspec.convert(merge_patch(pod, patch or {}), GuardedPod))
 
-    def set_run(self, name="a", phase="Running", mode="task", namespace="data", workspace="", **status):
+    def set_run(
+        self, name="a", phase="Running", mode="task", namespace="data", workspace="", *, is_gone=False, **status
+    ):
         metadata = {"namespace": namespace, "name": name, "uid": name}
         spec = {"mode": {mode: {}}, "workspace": {"name": workspace}}
         status = {"phase": phase, "assignedPod": NAME, **status}
-        self.view.apply(msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun))
+        run = msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun)
+        self.view.apply(run, is_gone=is_gone)
 
     def set_workspace(self, *, unused_for=None, owner="", **status):
         """Report a workspace as kruntimes does. It is in use unless `unused_for` has seconds."""

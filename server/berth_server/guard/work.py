@@ -93,6 +93,11 @@ class GuardedWorkspace(Resource, frozen=True):
     metadata: _WorkspaceMeta  # type: ignore[assignment]
     status: _WorkspaceStatus = _WorkspaceStatus()
 
+    @property
+    def is_placed(self) -> bool:
+        """Whether Berth has chosen its Pod."""
+        return any(each.get("type") == PLACED for each in self.status.conditions or ())
+
     def as_work(self) -> Work | None:
         """Return None unless it is bound, and kruntimes reports its use."""
         status = self.status
@@ -101,8 +106,7 @@ class GuardedWorkspace(Resource, frozen=True):
             return None
         identity = self.kind, self.metadata.namespace, self.metadata.name
         is_of_job = any(owner.kind == "WorkflowRun" for owner in self.metadata.owner_references or ())
-        is_placed = any(each.get("type") == PLACED for each in status.conditions or ())
-        is_waiting = until == FOR_EVER and is_of_job and not is_placed
+        is_waiting = until == FOR_EVER and is_of_job and not self.is_placed
         return Work(*identity, status.bound_pod, status.bound_pod_uid, until, may_await_first_step=is_waiting)
 
 
