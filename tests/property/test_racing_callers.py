@@ -148,6 +148,14 @@ def pending(harness: Harness) -> list[Item]:
     return [harness.service.state.items[uid] for uid in uids]
 
 
+async def bind_beside_watch(client: Client, harness: Harness, reservation: str) -> str:
+    """A bind waits until the watch shows a workspace that it has moved."""
+    binding = asyncio.create_task(client.bind(reservation))
+    while not (await asyncio.wait([binding], timeout=0.01))[0]:
+        harness.pump("PersistentWorkspace")
+    return binding.result()
+
+
 async def race(client: Client, seed: int) -> None:
     """Let the client place Runs while the driver may step in before each of its calls."""
     rng, harness = Random(seed), await a_world(seed)
@@ -178,7 +186,7 @@ async def race(client: Client, seed: int) -> None:
         reservation = await client.reserve(item, chosen) if chosen else ""
         await meanwhile()
         if reservation and rng.random() < 0.9:
-            await client.bind(reservation)
+            await bind_beside_watch(client, harness, reservation)
     await harness.advance(121.0)
     await harness.drive()
     bounds.check(harness)
@@ -221,10 +229,7 @@ async def follow(client: Client, seed: int) -> int:
             assert not chosen
             continue
         assert chosen == f"{result.reservation.candidate.name} {result.reservation.candidate.uid}"
-        binding = asyncio.create_task(client.bind(await client.reserve(item, chosen)))
-        while not (await asyncio.wait([binding], timeout=0.01))[0]:
-            twin.pump()  # the bind waits until the watch shows a workspace that it has moved
-        assert binding.result()
+        assert await bind_beside_watch(client, twin, await client.reserve(item, chosen))
         twin.pump()
     assert twin.placements() == alone.placements()
     assert not client.heard

@@ -98,6 +98,8 @@ async def _submit(harness: Harness, submission: Submission, name: str, count: in
         harness.api.load(objects)
         harness.pump()
         await harness.drive()
+        await harness.rest()  # a bind goes on in the background if it moves a workspace
+        await harness.drive()
         for each in (each for each in objects if each["kind"] in ("Run", "Pod")):
             ref = harness.ref(each["kind"], each["metadata"]["name"], each["metadata"]["namespace"])
             match harness.api.get(ref):
