@@ -33,8 +33,9 @@ CLOSED_SECONDS = _TIMING.margin + _TIMING.write - WRITE_CONNECT_SECONDS - UNACKN
 
 
 def is_write(request: Request) -> bool:
-    """Whether only the leader may send this request."""
-    return request.method != "GET" and not is_of_lease(request)
+    """Whether only the leader may send this request. An access review is a POST, but stores nothing."""
+    is_review = request.target.endswith("/selfsubjectaccessreviews")
+    return request.method != "GET" and not is_of_lease(request) and not is_review
 
 
 def is_of_lease(request: Request) -> bool:
