@@ -224,6 +224,8 @@ async def follow(client: Client, seed: int) -> int:
         if not isinstance(result, (Reserved, Unschedulable)):
             continue
         item = twin.service.state.items[asked.uid]
+        if item.assigned:
+            continue  # the driver had to repeat its attempt, because the Run's target was waiting for a workspace
         chosen = await client.choose(item)
         if isinstance(result, Unschedulable):
             assert not chosen
