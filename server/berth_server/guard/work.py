@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from berth_server.guard.mark import Owner
 from berth_server.kinds.run.objects import RUN, WORKSPACES
 from berth_server.kinds.run.workspace_use import FOR_EVER, PLACED, in_use_until
 from berth_server.objects.frozen import Frozen
@@ -70,12 +71,8 @@ class GuardedRun(Resource, frozen=True):
         return Work(*identity, status.assigned_pod, status.assigned_pod_uid, FOR_EVER, self.spec.workspace.name)
 
 
-class _Owner(msgspec.Struct, frozen=True, gc=False):
-    kind: str = ""
-
-
 class _WorkspaceMeta(Identity, frozen=True, rename="camel"):
-    owner_references: list[_Owner] | None = None
+    owner_references: list[Owner] | None = None
 
 
 class _WorkspaceStatus(msgspec.Struct, frozen=True, rename="camel"):
