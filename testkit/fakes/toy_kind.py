@@ -6,7 +6,6 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from berth_server.framework.eligibility import AlreadyAssigned, LastingIneligibility
 from berth_server.framework.kind import (
     DomainUsage,
     Kind,
@@ -19,6 +18,7 @@ from berth_server.framework.kind import (
 )
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.eligibility import AlreadyAssigned, LastingIneligibility
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import whole_units

@@ -5,10 +5,10 @@ import os
 import numpy as np
 import pytest
 
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.framework.score_overrides import choose_final_row
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.kind import run_kind
+from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize

@@ -10,12 +10,12 @@ from berth_server.app.components import build_kinds, engines_of, groups_of
 from berth_server.app.metrics import build_metrics
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
-from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.guard.metrics import GuardMetrics
 from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.pod.messages import PHRASES
+from berth_server.objects.eligibility import IneligibleReason
 from berth_server.rpc import errors
 from tools.reference.markdown import code, table
 

@@ -11,10 +11,10 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.other_schedulers import EXPIRY_SECONDS, KRUNTIMES_CHECK_SECONDS, Sighting, sight
-from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import KRUNTIMES_LEASE
 from berth_server.objects.clock import Clock
+from berth_server.objects.eligibility import Ineligible, IneligibleReason
 from berth_server.observability.logging import Log
 
 Leases = Mapping[str, LeaseRecord]

@@ -7,10 +7,10 @@ Node may get a taint between a Pod's reservation and its bind.
 from collections.abc import Container
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.framework.extension_points import FEASIBLE
 from berth_server.framework.kind import Kind
 from berth_server.framework.profile import Profile
+from berth_server.objects.eligibility import Ineligible, IneligibleReason
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.view import View

@@ -15,8 +15,9 @@ import numpy as np
 
 from berth.amounts import needed, of_item
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.extension_points import FEASIBLE, Codes, Lack
+from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.framework.kind import Kind
+from berth_server.objects.candidate import Lack
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 

@@ -6,6 +6,7 @@ This package does no I/O, and imports no other layer. An *adapter* is the code f
 The models that the scheduler works on:
 
 - `item`, `candidate`: what is placed, and where it can go.
+- `eligibility`: the reasons why an item cannot be scheduled now.
 - `group`: a PodGroup or a CompositePodGroup.
 - `related`: any other object that affects placement. `budget` is the model of a PodDisruptionBudget.
 - `declarations`: the gangs that labels and annotations declare. `foreign_podgroups` reads other projects' PodGroups.

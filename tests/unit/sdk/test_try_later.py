@@ -11,8 +11,8 @@ from berth.client.placement import not_placed_error
 from berth.testing import Cluster
 from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome
-from berth_server.framework.eligibility import IneligibleReason
 from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.objects.eligibility import IneligibleReason
 from berth_server.placement.callers.end_causes import END_CAUSES, NEW_LEADER
 from berth_server.rpc.errors import message_of
 from testkit.builders import run

@@ -15,7 +15,6 @@ import numpy as np
 
 from berth.amounts import needed
 from berth_server.framework.advice import Shortage
-from berth_server.framework.extension_points import Lack
 from berth_server.inspection.advice import wording
 from berth_server.inspection.advice.more_nodes import nodes_with_shared_defect
 from berth_server.inspection.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
@@ -37,7 +36,7 @@ from berth_server.kinds.pod.simulation.admission.values import parse_quantities
 from berth_server.kinds.pod.volumes.csi_volumes import csi_volumes_of, planned_csi_volumes
 from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
 from berth_server.objects.advice import Cause, Mention
-from berth_server.objects.candidate import POD
+from berth_server.objects.candidate import POD, Lack
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 from berth_server.state.cluster import ClusterState

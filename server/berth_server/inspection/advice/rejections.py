@@ -12,13 +12,14 @@ from functools import cached_property
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.extension_points import FEASIBLE, Codes, Lack
+from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import Taint, TaintRole, tolerated
 from berth_server.kinds.pod.plugins.nodes import Mask, taint_sets
 from berth_server.kinds.pod.simulation.admission.policies import Policies, RuntimeClass
+from berth_server.objects.candidate import Lack
 from berth_server.objects.json_values import JSON, at
 
 OF_CLAIMS = (

@@ -11,7 +11,8 @@ from typing import NamedTuple
 from berth_server.api.explanation import QueuePlace
 from berth_server.api.results import Diagnosis, Fits, PendingItem, PendingState, PlanResult, Unschedulable
 from berth_server.api.verdict import VerdictCode
-from berth_server.framework.eligibility import (
+from berth_server.framework.kind import Kind
+from berth_server.objects.eligibility import (
     AlreadyAssigned,
     Ineligibility,
     Ineligible,
@@ -19,7 +20,6 @@ from berth_server.framework.eligibility import (
     Invalid,
     Member,
 )
-from berth_server.framework.kind import Kind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation

@@ -19,16 +19,6 @@ import msgspec
 from typing_extensions import override
 
 from berth.manifests.gangs import LABEL, LABEL_IS_IGNORED
-from berth_server.framework.eligibility import (
-    AlreadyAssigned,
-    Ineligibility,
-    Ineligible,
-    IneligibleReason,
-    Invalid,
-    LastingIneligibility,
-    Member,
-    Violation,
-)
 from berth_server.framework.kind import DomainUsage, Kind, KindEligibility
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.caveats import blocking_caveats, caveats
@@ -38,6 +28,16 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
 from berth_server.kinds.pod.router import Router
 from berth_server.objects.candidate import POD, CandidateRef
+from berth_server.objects.eligibility import (
+    AlreadyAssigned,
+    Ineligibility,
+    Ineligible,
+    IneligibleReason,
+    Invalid,
+    LastingIneligibility,
+    Member,
+    Violation,
+)
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage, is_waiting

@@ -18,9 +18,9 @@ from typing import Final
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import WaitRequest
 from berth_server.api.results import WaitResult
-from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.kinds.pod.writes import shows_rejection
+from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.stored_texts import NO_CALLER

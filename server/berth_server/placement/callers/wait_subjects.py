@@ -9,12 +9,12 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Member
 from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.bounds import may_fit_empty_candidates
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
+from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Member
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.parts import ContextParts

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from berth_server.api.errors import invalid_field
 from berth_server.api.requests import HypotheticalItem
-from berth_server.framework.eligibility import AlreadyAssigned
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.simulation.manifest_changes import pinned_manifest, routed_manifest
@@ -17,6 +16,7 @@ from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.candidate import POD
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
+from berth_server.objects.eligibility import AlreadyAssigned
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.placement.context.priorities import with_priority

@@ -12,13 +12,13 @@ from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ItemRef, ReadOptions
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligibility, Member
 from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.objects.admission import Admitted
 from berth_server.objects.clock import SECOND, Clock
+from berth_server.objects.eligibility import Ineligibility, Member
 from berth_server.objects.followed import Role
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import Group

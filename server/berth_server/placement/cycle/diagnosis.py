@@ -19,10 +19,10 @@ import numpy as np
 from berth.amounts import needed, shortage
 from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, Lack, NearestRejectedRow
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, NearestRejectedRow
 from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import Candidate, Lack
 from berth_server.objects.clock import SECOND
 from berth_server.placement.cycle.result_builders import candidate_at, code_of_reason, plugin_and_reason, rejection_at
 from berth_server.state.view import Rows, View

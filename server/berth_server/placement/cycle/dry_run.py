@@ -10,8 +10,8 @@ from typing import Final
 from berth_server.api import results
 from berth_server.api.verdict import Verdict
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import LastingIneligibility
 from berth_server.framework.extension_points import NO_ROW
+from berth_server.objects.eligibility import LastingIneligibility
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS

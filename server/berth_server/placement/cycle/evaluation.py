@@ -17,13 +17,6 @@ import numpy as np
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
 from berth_server.framework.cycle import Cycle, Ranked
-from berth_server.framework.eligibility import (
-    AlreadyAssigned,
-    Ineligible,
-    IneligibleReason,
-    Invalid,
-    LastingIneligibility,
-)
 from berth_server.framework.engine import Choice, Engine
 from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.framework.kind import Kind
@@ -31,6 +24,13 @@ from berth_server.framework.recheck import not_judged_reason
 from berth_server.framework.score_overrides import choose_final_row
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.objects.eligibility import (
+    AlreadyAssigned,
+    Ineligible,
+    IneligibleReason,
+    Invalid,
+    LastingIneligibility,
+)
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES

@@ -19,7 +19,6 @@ from zlib import crc32
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.extension_points import PluginError
 from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
@@ -27,6 +26,7 @@ from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.clock import SECOND
+from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target

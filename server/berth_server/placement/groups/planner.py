@@ -16,13 +16,13 @@ from berth_server.api.group_results import GroupOutcome, GroupResult, MemberResu
 from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, PlanGroupRequest
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.extension_points import Codes
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import leaves
+from berth_server.objects.eligibility import IneligibleReason
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader

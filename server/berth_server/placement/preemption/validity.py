@@ -18,7 +18,6 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.extension_points import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
@@ -27,6 +26,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.tree import leaves
 from berth_server.kinds.pod.preemption import is_doomed, released_soon
+from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting

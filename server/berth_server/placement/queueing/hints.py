@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.eligibility import IneligibleReason
 from berth_server.placement.groups.rejections import HINTS as HINTS_OF_GROUPS
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 

@@ -7,9 +7,9 @@ cannot be tried until that delay ends.
 from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
-from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.relatives import leaves_below
 from berth_server.groups.model.seats import is_dropping_out
+from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader

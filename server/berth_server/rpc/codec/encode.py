@@ -15,8 +15,8 @@ from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
 from berth_server.api.requests import ExistingItem
 from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.rpc.codec.by_name import enum_numbers, put_instant, put_span
 from berth_server.rpc.errors import TABLE, number_of, sent_metadata
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.requests import FilterRequest, PlanRequest
-from berth_server.framework.eligibility import Ineligible, Invalid
+from berth_server.objects.eligibility import Ineligible, Invalid
 from testkit.builders import Json
 from testkit.pods import condition_of, named, node_json, node_of, pod_json, stage
 

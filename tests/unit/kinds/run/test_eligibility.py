@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.kinds.run.eligibility import RunEligibility, retry_ends
 from berth_server.kinds.run.item import NEVER
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
+from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from testkit.builders import MONOTONIC, NOW, item

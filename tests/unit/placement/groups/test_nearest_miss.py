@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.group_results import GroupOutcome, NearestMiss
 from berth_server.api.results import ReasonCount
-from berth_server.framework.extension_points import Lack
+from berth_server.objects.candidate import Lack
 from berth_server.placement.groups.nearest_miss import group_miss_text
 from testkit.builders import Json
 from testkit.groups.calls import asked

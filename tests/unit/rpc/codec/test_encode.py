@@ -18,8 +18,8 @@ from berth.v1.placement_service_pb2 import PlanBatchResponse
 from berth_server.api import results
 from berth_server.api.errors import Reason
 from berth_server.api.paging import ListQuery
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
 from berth_server.rpc.codec import encode
 from berth_server.rpc.codec.responses import encoded
 from testkit.fakes.placement_service import (

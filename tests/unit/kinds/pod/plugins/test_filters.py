@@ -3,8 +3,8 @@
 import pytest
 
 from berth_server.framework.engine import Engine
-from berth_server.framework.extension_points import Lack
 from berth_server.kinds.pod.model.node import Unavailable, candidate_of, facts_of
+from berth_server.objects.candidate import Lack
 from berth_server.state.trial import Trial
 from testkit.objects.decoded import (
     PROFILE,

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.extension_points import Lack, NearestRejectedRow
-from berth_server.objects.candidate import Candidate
+from berth_server.framework.extension_points import NearestRejectedRow
+from berth_server.objects.candidate import Candidate, Lack
 from berth_server.objects.quantity import MAX_UNITS
 from testkit.builders import candidate, cycle_of, item, reasons_in, state_of
 
