@@ -17,6 +17,8 @@ from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_
 import msgspec
 from msgspec import Meta
 
+from berth.manifests.spelling import suggest
+
 T = TypeVar("T")
 Text = Annotated[str, Meta(min_length=1, description="a non-empty string")]
 
@@ -129,7 +131,7 @@ class _SchemaReader:
     def _report_unknown_keys(self, entries: dict[str, Any], known_keys: list[str], path: str) -> None:
         for key in entries:
             if key not in known_keys:
-                self._report(_path_of_key(path, key), f"is not known; known are {', '.join(known_keys)}")
+                self._report(_path_of_key(path, key), f"is not known; {suggest(key, known_keys, 'known are')}")
 
     def _report(self, path: str, problem: str) -> None:
         self.faults.append(f"{path or 'the file'}: {problem}")

@@ -1,6 +1,6 @@
 """Edit distance, for "did you mean" suggestions."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import Final
 
@@ -45,6 +45,13 @@ def _count_edits(word: str, other: str) -> int:
         two_rows_above = row_above
         row_above = row
     return row_above[-1]
+
+
+def suggest(word: str, words: Collection[str], heading: str) -> str:
+    """Return the end of an error about an unknown word: the nearest of `words`, or else `heading` and all of them."""
+    if meant := nearest(word, words):
+        return f"did you mean {meant}?"
+    return f"{heading} {', '.join(words) or 'none'}"
 
 
 def nearest(word: str, words: Iterable[str]) -> str | None:

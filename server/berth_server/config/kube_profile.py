@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta
 
 from berth.manifests.schema import Text
+from berth.manifests.spelling import suggest
 from berth_server.config.file import SchedulerName
 from berth_server.objects.frozen import Frozen
 
@@ -162,7 +163,7 @@ def find_profile_errors(profile: KubeProfile, path: str) -> Iterator[str]:
 
 def _errors_at_point(point: str, enabled_names: list[str], path: str) -> Iterator[str]:
     if point not in EXTENSION_POINTS:
-        yield f"{path}: is not known; known are {', '.join(EXTENSION_POINTS)}"
+        yield f"{path}: is not known; {suggest(point, EXTENSION_POINTS, 'known are')}"
 
     seen_names: set[str] = set()
     for index, name in enumerate(enabled_names):

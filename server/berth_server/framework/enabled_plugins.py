@@ -7,6 +7,7 @@ then makes the profile from it. A mistake in a choice is a ProfileError.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from berth.manifests.spelling import suggest
 from berth_server.config.file import PluginConfig
 from berth_server.framework.extension_points import (
     AN_OBJECT,
@@ -113,8 +114,8 @@ def _resolve_arguments(factory: Factory, choice: PluginConfig) -> dict[str, obje
     for name, value in choice.arguments.items():
         path = choice.path_of(name)
         if name not in accepted:
-            known = ", ".join(accepted) or "none"
-            raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
+            hint = suggest(name, accepted, "known arguments:")
+            raise ProfileError(f"{path}: unknown argument of {choice.name}; {hint}")
         if not _is_accepted(value, accepted[name]):
             listed = ", ".join(map(str, accepted[name]))
             raise ProfileError(f"{path}: must be one of {listed}, not {value!r}")

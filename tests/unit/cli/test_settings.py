@@ -72,12 +72,7 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
         pytest.param("contexts: [a]", None, "contexts must be a mapping of names to settings", id="contexts-a-list"),
         pytest.param(FILE, "nope", "there is no context nope; known contexts: lab, prod", id="unknown-context"),
         pytest.param("{}", "nope", "there is no context nope; known contexts: none", id="no-context"),
-        pytest.param(
-            "contexts: {a: {sever: x}}",
-            "a",
-            ("contexts.a.sever: is not known; known are server, namespace, ca-file, cert-file, key-file, token-file"),
-            id="typo",
-        ),
+        pytest.param("contexts: {a: {sever: x}}", "a", "a.sever: is not known; did you mean server?", id="typo"),
         pytest.param("contexts: {a: {server: 1}}", "a", "contexts.a.server: must be a string", id="type"),
         pytest.param("contexts: {a: {server: ''}}", "a", "contexts.a.server: must be a non-empty string", id="empty"),
         pytest.param("contexts: {a: x}", "a", "contexts.a: must be an object with names as keys", id="no-mapping"),

@@ -128,7 +128,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             _plugin("{enable: true}"),
-            "profiles[0].plugins.LeastLoaded.enable: is not known; known are enabled, filter, score, weight, arguments",
+            "profiles[0].plugins.LeastLoaded.enable: is not known; did you mean enabled?",
             id="unknown-key-of-a-plugin",
         ),
         pytest.param(
@@ -214,7 +214,10 @@ def _plugin(text: str) -> str:
             "groups.partialTimeout: must be a duration such as 5m, or 0 for no timeout",
             id="partial-timeout",
         ),
-        pytest.param("profile: []", f"profile: is not known; known are {KNOWN_KEYS}", id="unknown-key"),
+        pytest.param("colour: []", f"colour: is not known; known are {KNOWN_KEYS}", id="unknown-key"),
+        pytest.param("profile: []", "profile: is not known; did you mean profiles?", id="a-letter-missing"),
+        pytest.param("qeueu: {}", "qeueu: is not known; did you mean queue?", id="letters-swapped"),
+        pytest.param("kinds: {run: {shareby: a}}", "kinds.run.shareby: is not known; did you mean shareBy?", id="case"),
         pytest.param("[]", "the file: must be an object with names as keys", id="a-list"),
         pytest.param("1: 2", f"1: is not known; known are {KNOWN_KEYS}", id="a-number-as-key"),
         pytest.param("driver: off\n\ndriver: off", "line 3: duplicate key 'driver', first in line 1", id="key-twice"),

@@ -99,15 +99,18 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
     ("wrong", "want"),
     [
         pytest.param(
-            choice("LeastLoded"),
-            f"{PATH}: unknown plugin 'LeastLoded'; known plugins: LeavingPods, RuntimePodAvailability, "
+            choice("LeastLoded"), f"{PATH}: unknown plugin 'LeastLoded'; did you mean LeastLoaded?", id="typo"
+        ),
+        pytest.param(
+            choice("Other"),
+            f"{PATH}: unknown plugin 'Other'; known plugins: LeavingPods, RuntimePodAvailability, "
             "WorkspacePlacement, RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
             "RuntimePodStandingReservations, FailingPodPause, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbond": "wait"}),
-            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; known arguments: unbound, moves",
+            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; did you mean unbound?",
             id="unknown argument",
         ),
         pytest.param(

@@ -82,7 +82,7 @@ def test_a_wrong_declaration_stops_the_start(cls, problem):
     ("arguments", "problem"),
     [
         pytest.param({}, ".labelKey: is required", id="missing"),
-        pytest.param({"label_key": "a"}, ".label_key: unknown argument of P; known arguments: labelKey,", id="unknown"),
+        pytest.param({"label_key": "a"}, ".label_key: unknown argument of P; did you mean labelKey", id="unknown"),
         pytest.param({"labelKey": 1}, ".labelKey: Expected `str`, got `int`", id="type"),
         pytest.param({"labelKey": "a", "limit": True}, ".limit: Expected `int`, got `bool`", id="bool"),
         pytest.param({"labelKey": "a", "mode": "x"}, ".mode: Invalid enum value 'x'", id="literal"),
@@ -127,7 +127,8 @@ def test_reads_refuses_other_types(fields):
         pytest.param("Fine", "", id="plugins that no profile names are not imported"),
         pytest.param("Broken", "cannot import no_such_module:X: ModuleNotFoundError", id="import fails"),
         pytest.param("Twice", r"several packages have this plugin \(a:X, b:X\)", id="two packages"),
-        pytest.param("Fien", "unknown plugin 'Fien'; known plugins: .*, Broken, Fine, Twice. To add one", id="typo"),
+        pytest.param("Fien", "unknown plugin 'Fien'; did you mean Fine", id="typo"),
+        pytest.param("Other", "unknown plugin 'Other'; known plugins: .*, Broken, Fine, Twice .to add a", id="absent"),
     ],
 )
 def test_entry_points(named, problem, tmp_path, monkeypatch):

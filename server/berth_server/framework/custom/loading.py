@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, get_type_hints
 import msgspec
 
 from berth import plugins
+from berth.manifests.spelling import suggest
 from berth_server.config.file import PLUGIN_GROUP, PluginConfig
 from berth_server.framework.custom.adapters import Adapter, create_adapter
 from berth_server.framework.custom.calls import problem_of
@@ -54,10 +55,10 @@ def _find_entry_point(
     matches = [point for point in installed if point.name == choice.name]
     if not matches:
         installed_names = sorted({point.name for point in installed})
-        known = ", ".join([*built_in, *installed_names])
+        hint = suggest(choice.name, [*built_in, *installed_names], "known plugins:")
         raise ProfileError(
-            f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {known}. "
-            f"To add one, install the package that has it in the entry-point group {PLUGIN_GROUP}"
+            f"{choice.path}: unknown plugin {choice.name!r}; {hint} "
+            f"(to add a plugin, install the package that has it in the entry-point group {PLUGIN_GROUP})"
         )
 
     classes = sorted({point.value for point in matches})  # each as `module:Class`
@@ -154,8 +155,8 @@ def _convert_arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
     for key, value in choice.arguments.items():
         path = choice.path_of(key)
         if key not in fields:
-            known = ", ".join(fields) or "none"
-            raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
+            hint = suggest(key, fields, "known arguments:")
+            raise ProfileError(f"{path}: unknown argument of {choice.name}; {hint}")
         field_name = fields[key].name
         try:
             arguments[field_name] = msgspec.convert(value, types[field_name])
