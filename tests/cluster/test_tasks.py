@@ -114,13 +114,13 @@ async def test_the_switch_back_outlasts_the_next_deployment_of_kruntimes(bare_cl
     with controlling(cluster, "deployment", "replicaset", "serviceaccount", "garbage-collector"):
         await terminal.output("kubectl create namespace kruntimes-system")
         await deploy_kruntimes(replicas=2)
-        await terminal.output(f"{install} --values examples/helm/separate-driver.yaml")
+        await terminal.output(install)
         await terminal.output(stop_old)
         await deploy_kruntimes(replicas=0)
         await until_prints(terminal, list_pods, "^(?!.*scheduler).*driver")
 
         before_commands = (TASKS / "migrating.md").read_text().partition("## Switch back")[2].partition("```")[0]
-        restored = 2 if "restore the old scheduler's replicas" in before_commands else 0
+        restored = 2 if "First restore `scheduler.replicas`" in before_commands else 0
         await deploy_kruntimes(replicas=restored)
         for command in switch_back:
             await terminal.output(command)
