@@ -5,7 +5,20 @@
     await kruntimes.step()
 
 It plays kruntimes' defects too, and knows nothing of Berth's decisions. No container runs: runtimed interprets a few
-shell commands. docs/contributing/testing.md lists the behaviours.
+shell commands. These behaviours are played:
+
+- runtimed: It claims a Run if it has a slot, and otherwise tries each second without checking that the Run is still its
+  own. A failed attempt is repeated on the same Pod. A session needs an empty Pod. Sessions and functions get a
+  finalizer, by a write that the CRD refuses unless their durations are spelled as Go spells them.
+- The reaper: Every 30 s it fails the started Runs of dead Pods, or returns them to Pending if they have attempts left.
+  It ignores Scheduled Runs.
+- Workflows: Each job gets a workspace at the start. A step is a Run that is created when the step before it has
+  succeeded.
+- Workspaces: A hash picks among the ready Pods. A workspace is Lost for good when its Pod terminates, which fails
+  nothing.
+- Runtimes: Each has a Deployment.
+
+The modules:
 
 - `played`: joins the programs of one namespace, and is what a test holds.
 - `manifests`: builds the objects that a user creates.

@@ -1,1 +1,31 @@
-"""The state machine: random histories of a whole server, checked after every step. See docs/contributing/testing.md."""
+"""The state machine: random histories of a whole server, checked after every step. See docs/contributing/testing.md.
+
+Every machine checks these invariants, at the times in brackets:
+
+- CAP (every step, every decision): The leader counts every assignment and every write that can still be applied. A new
+  reservation or bind fits the remaining capacity in its view.
+- ONE (every step): An item is assigned once per attempt and counted once. No write changes an item that runs or has
+  ended.
+- SAME (every step): The state has exactly the objects of the view's version, and equals a state rebuilt from them.
+- GANG (every step, every decision): A group gets its minimum in one domain, and its hold ends for all members at once.
+- PART (every decision): No decision counts a terminating member, so two gangs never each hold a part.
+- PRIORITY (every decision): The driver places no item on capacity that a woken item of higher priority could use.
+- FIT (every decision): The oracle accepts the candidate. For an item that the driver places alone, it has the highest
+  score.
+- IDLE (every step): The server becomes idle, and its own status messages wake no item.
+- WAKE (every step; when the faults end): No item that fits waits for an event. Every item and group that the oracle can
+  place is placed, without the sweep.
+- LEAK (when the faults end): No reservation, attempt, entry of the event log or task is left.
+
+WAKE skips a tree with a cancelled member that still runs, and a tree of several children of which one has its own
+topology key: in those, less free capacity can make the greedy order succeed.
+
+The further machines also check ONCE, STEER, PROGRESS, RELY and TURN of ARCHITECTURE.md, and these:
+
+- CLAIM: No volume or exclusive device is assumed for two claims, or written for a second one. A write that may still be
+  applied keeps its assumptions.
+- READY: A Pod is bound only after its claims are ready for the Node, and a gang only after the claims of its minimum
+  are ready.
+- YIELD: However many standing reservations are for work that never fits, a Pod that fits beside the running ones is
+  bound within `giveUpAfter`.
+"""
