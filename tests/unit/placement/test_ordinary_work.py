@@ -192,11 +192,11 @@ async def failover_keeps_the_rack_of_a_gang(story):
 
 LIMITS = {
     "a young gang resumes after a drain": (
-        "concepts/preemption.md",
+        "reference/pods.md",
         "So a gang that is about to resume can lose another member, if it is the youngest work.",
     ),
     "an old stuck gang is evicted first": (
-        "concepts/preemption.md",
+        "reference/pods.md",
         "And a gang that is stuck below its minimum keeps its Nodes, if younger Pods can be evicted in its place.",
     ),
     "a surplus member gets the Node of small jobs": (
