@@ -258,7 +258,7 @@ test: venv ## The quick tests, which need nothing but Python
 	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
-test-all: test-programs test test-wheel demo test-newest test-lowest test-heavy ## Everything at full size, with the image, the test node, other Pythons and Kubernetes' suites; prints first what it will build
+test-all: test-programs test test-four-calls test-wheel demo test-newest test-lowest test-heavy ## Everything at full size, with the image, the test node, other Pythons and Kubernetes' suites; prints first what it will build
 
 # The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. A file
 # stays on one worker, which sets up its fixtures once.
@@ -290,6 +290,10 @@ test-computing: venv
 .PHONY: test-random
 test-random: venv ## A part of each long random test
 	@$(HEAVY_TESTS) -n auto --dist worksteal -p testkit.first_cases tests/machine tests/oracle tests/property
+
+.PHONY: test-four-calls
+test-four-calls: venv ## The quick tests of placement, with a driver that calls Filter, Score and Reserve in place of Plan
+	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)" -p testkit.four_calls tests/unit/placement
 
 # Berth's main job on a real API server: Runs, Pods, gangs, callers, a failover, and the chart.
 MAIN := tests/chart $(patsubst %,tests/cluster/test_%.py,design lifecycle shares rescue_policy pods groups gang_lifecycle waiting group_service leadership chart)
@@ -406,7 +410,7 @@ test-wheel: venv ## Install into empty environments with pip and the docs' own l
 	@$(BIN)/python -m testkit.e2e.wheel
 
 .PHONY: ci
-ci: ## What CI runs for each change: lint, test, test-wheel, demo, test-random and test-main
+ci: ## What CI runs for each change: lint, test, test-wheel, demo, test-four-calls, test-random and test-main
 	@.ci/run
 
 # --- long runs: docs/contributing describes each NAME ------------------------------------------------------------

@@ -5,6 +5,7 @@ Beside its packages, the test kit has these modules:
 - `builders`: builds Runs, Runtime Pods and workspaces, as JSON and as the server's values.
 - `cli`: runs `berth` in the test's process, on a cluster file or against a server.
 - `first_cases`: is a pytest plugin that runs only the first case of each table.
+- `four_calls`: is a pytest plugin that drives each harness with the four calls in place of Plan.
 - `harness`: runs the whole placement service step by step, on a virtual clock.
 - `invariants`: checks CAP, ONE, SAME and LEAK on a harness.
 - `kinds`: builds the kind for Pods with its advice, as the server does.

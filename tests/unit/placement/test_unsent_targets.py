@@ -5,7 +5,9 @@ import asyncio
 import pytest
 
 from berth_server.api.errors import KEPT, PlacementError
-from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest, WaitRequest
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest, ScoreRequest, WaitRequest
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
 from berth_server.inspection.replay.dump import _list_queue
 from berth_server.queue.wait import WaitReason
 from testkit.builders import joins, run, runtime_pod, term
@@ -80,13 +82,32 @@ async def test_a_reserved_target_does_not_hold_back_a_run(others, owner):
     ("slots", "want"),
     [pytest.param(4, "ns/p2", id="the bound target has room"), pytest.param(1, None, id="it has none")],
 )
-async def test_the_driver_prefers_a_bound_target_to_one_that_a_caller_holds(slots, want):
-    busy = runtime_pod("p2", capacity={"runs": slots})
-    bound = run("old", labels={"app": "cache"}, on=busy)
-    harness = await Harness(runtime_pod(capacity={"runs": 8}), busy, bound, CACHE, run("worker", **NEEDS_CACHE)).start()
-    await harness.reserve("cache", owner="me")
+@pytest.mark.parametrize("driver", [Driver, FourCallDriver])
+async def test_the_driver_prefers_a_bound_target_to_one_that_a_caller_holds(driver, slots, want):
+    harness = await with_a_held_and_a_bound_cache(slots, driver=driver)
     await harness.drive()
     assert harness.placements().get("ns/worker") == want
+
+
+@pytest.mark.parametrize("chosen_only", [False, True], ids=["with rows", "chosen only"])
+@pytest.mark.parametrize(("is_popped", "want"), [(True, "p2"), (False, "p1")], ids=["for a driver", "for a caller"])
+async def test_score_chooses_what_plan_reserves(is_popped, want, chosen_only):
+    harness = await with_a_held_and_a_bound_cache(4)
+    popped = await harness.service.pop(max_items=9, wait=0) if is_popped else ()
+    attempt_id = next((each.attempt_id for each in popped if each.item.name == "worker"), "")
+    scored = await harness.service.score(ScoreRequest(harness.run("worker"), chosen_only=chosen_only))
+    planned = await harness.plan("worker", attempt_id=attempt_id)
+    assert scored.chosen.name == planned.reservation.candidate.name == want
+
+
+async def with_a_held_and_a_bound_cache(slots, **options):
+    """A caller holds a cache on p1, which scores best. Another one is bound to p2, which has these slots."""
+    busy = runtime_pod("p2", capacity={"runs": slots})
+    bound = run("old", labels={"app": "cache"}, on=busy)
+    objects = runtime_pod("p1", capacity={"runs": 8}), busy, bound, CACHE, run("worker", **NEEDS_CACHE)
+    harness = await Harness(*objects, **options).start()
+    await harness.reserve("cache", "p1", owner="me")
+    return harness
 
 
 @pytest.mark.parametrize("is_callers", [True, False], ids=["a caller holds the target", "another driver does"])

@@ -51,6 +51,7 @@ class Evaluation:
 
     __slots__ = (
         "_admission",
+        "_best_row",
         "_choice",
         "_codes",
         "_engine",
@@ -83,6 +84,7 @@ class Evaluation:
         self._ranked: Ranked | None = None
         self._choice: Choice | None = None
         """The engine's result: the best row, and the number of rows with each code."""
+        self._best_row: int | None = None
         self._summary: Diagnosis | None = None
 
     @property
@@ -167,9 +169,16 @@ class Evaluation:
     @property
     def row(self) -> int:
         """The row of the candidate that the item would go to, or NO_ROW if none is feasible."""
-        best = self.ranked.best() if self._engine is None else self._choice_of(self._engine).row
-        # `choose_final_row` may override the scores, for example for the item's nominated Node.
-        return choose_final_row(self.cycle, best)
+        return self.best_row
+
+    @property
+    def best_row(self) -> int:
+        """The choice that follows from the view alone, and which a replay can therefore repeat."""
+        if self._best_row is None:
+            top_row = self.ranked.best() if self._engine is None else self._choice_of(self._engine).row
+            # `choose_final_row` may override the scores, for example for the item's nominated Node.
+            self._best_row = choose_final_row(self.cycle, top_row)
+        return self._best_row
 
     def summary(self) -> Diagnosis:
         """Count the rejections, without the nearest misses that `diagnosis` adds."""

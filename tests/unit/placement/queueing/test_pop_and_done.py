@@ -8,9 +8,11 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, ReserveRequest
 from berth_server.api.results import PoppedItem, Reserved
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
 from berth_server.queue.entry import EntryState
 from berth_server.state.reservation_records import State
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import KINDS, ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_nothing_left
 
@@ -34,6 +36,19 @@ async def planned(harness: Harness) -> tuple[PoppedItem, str]:
 def state(harness: Harness, name: str = "a") -> EntryState | None:
     """Return the queue state of a Run's entry."""
     return harness.service.queue.state_of(f"ns/{name}")
+
+
+@pytest.mark.parametrize("last", KINDS.followed)
+async def test_nothing_is_popped_before_the_last_list_has_ended(last) -> None:
+    """Its attempt would be refused, and a younger Run would get its place."""
+    harness = Harness(run("a"), P1)
+    for kind in KINDS.followed.keys() - {last}:
+        await harness.relist(kind)
+    with pytest.raises(PlacementError) as raised:
+        await pop(harness)
+    assert raised.value.reason is Reason.NOT_SYNCED
+    await harness.start()
+    assert (await pop(harness)).item.name == "a"
 
 
 @pytest.mark.parametrize(
@@ -184,8 +199,8 @@ class TestLease:
         assert not harness.reservations
 
     async def test_while_binding(self) -> None:
-        """The server continues the write. The next attempt joins it and takes over its outcome."""
-        harness = await Harness(run("a"), P1, held=True).start()
+        """The server continues the write. The next attempt's Plan joins it and takes over its outcome."""
+        harness = await Harness(run("a"), P1, held=True, driver=Driver).start()
         popped, reservation = await planned(harness)
         first = asyncio.create_task(harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id)))
         await harness.rest()
@@ -200,6 +215,29 @@ class TestLease:
         await harness.driver.wait_for_attempts()
         assert state(harness) is None
         assert harness.store.written == 1
+
+    @pytest.mark.parametrize("failure", [None, RefusedError("no", code=403, reason="Forbidden")], ids=["ok", "refused"])
+    @pytest.mark.parametrize("driver", [Driver, FourCallDriver])
+    async def test_a_run_is_bound_once_whatever_becomes_of_that_write(self, driver, failure) -> None:
+        harness = await Harness(run("a"), P1, held=True, driver=driver).start()
+        popped, reservation = await planned(harness)
+        first = asyncio.create_task(harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id)))
+        await harness.rest()
+        await harness.advance(61.0)
+        await harness.advance(1.1)
+        assert await harness.driver.step(wait=0) == 1
+        await harness.rest()
+        harness.store.held = False
+        (write,) = harness.store.writes
+        if failure:
+            harness.store.refuse(write, failure)
+        else:
+            await harness.store.answer(write)
+        await asyncio.gather(first, harness.driver.wait_for_attempts(), return_exceptions=True)
+        await harness.advance(10.0)
+        await harness.drive()
+        assert harness.placements() == {"ns/a": "ns/p1"}
+        assert (state(harness), len(harness.reservations)) == (None, 0)
 
     async def overtaken(self) -> tuple[Harness, PoppedItem, asyncio.Task[object]]:
         """Let the lease expire while the write is in flight, then plan in the next attempt."""
