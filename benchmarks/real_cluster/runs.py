@@ -44,7 +44,7 @@ LEAST: Final = "least scheduler"
 STREAM: Final = "stream"
 STREAM_RATE: Final = 25
 """Runs a second."""
-STREAM_ROUNDS: Final = 3
+ROUNDS: Final = 3
 """The schedulers take turns, because a machine's speed drifts within minutes."""
 STREAM_RUNS: Final = 800
 STREAM_WARM_UP: Final = 200
@@ -54,11 +54,9 @@ STREAM_GOAL: Final = 1.7
 FOUR_CALLS: Final = "separate driver with four calls"
 WITH_PLAN: Final = "separate driver with Plan"
 DRIVER_FLAGS: Final = {FOUR_CALLS: ("--four-calls",), WITH_PLAN: ()}
-FOUR_CALLS_GOAL: Final = 0.5
+FOUR_CALLS_GOAL: Final = 0.75
 """The least rate with the four calls in each burst, as a multiple of the built-in driver's."""
-FOUR_CALLS_LOWER_LIMITS: Final = {"one-pool": 0.39, "affinity": 0.39}
-"""These bursts miss that goal, and fail only below their own limit."""
-FOUR_CALLS_STREAM_LIMIT: Final = 2.5
+FOUR_CALLS_STREAM_LIMIT: Final = 1.6
 """The longest median wait with the four calls in a stream, as a multiple of the built-in driver's."""
 ROUND_TRIPS: Final = "round trips"
 
@@ -263,7 +261,7 @@ def main() -> int:
 
 
 def _race_stream() -> bool:
-    rounds = [{who: measure(STREAM, who) for who in (LEAST, BERTH, FOUR_CALLS)} for _ in range(STREAM_ROUNDS)]
+    rounds = [{who: measure(STREAM, who) for who in (LEAST, BERTH, FOUR_CALLS)} for _ in range(ROUNDS)]
     built_in = median(waits[BERTH] / waits[LEAST] for waits in rounds)
     print(f"  A Run waits {built_in:.2f} times as long under Berth, and the limit is {STREAM_GOAL}")
     four_calls = median(waits[FOUR_CALLS] / waits[BERTH] for waits in rounds)
@@ -277,19 +275,19 @@ def _race_bursts(names: Sequence[str], kruntimes: str | None) -> bool:
     bare_rate = measure("one-pool", BARE)
     are_goals_met = True
     for name in names:
-        rate = measure(name, BERTH)
+        rounds = [(measure(name, BERTH), measure(name, FOUR_CALLS)) for _ in range(ROUNDS)]
+        rate = median(built_in for built_in, _ in rounds)
+        four_calls_rate = median(separate for _, separate in rounds)
+        kept = median(separate / built_in for built_in, separate in rounds)
+        print(f"  The four calls keep {kept:.2f} of the built-in driver's rate, and the goal is {FOUR_CALLS_GOAL}")
         print(f"  Berth is {rate / bare_rate:.2f} times as fast as the bare loop")
         print(f"  Berth is {rate / measure(name, LEAST):.2f} times as fast as the least scheduler")
-        four_calls_rate = measure(name, FOUR_CALLS)
-        kept = four_calls_rate / rate
-        limit = FOUR_CALLS_LOWER_LIMITS.get(name, FOUR_CALLS_GOAL)
-        print(f"  The four calls keep {kept:.2f} of that rate (goal {FOUR_CALLS_GOAL}, limit {limit})")
         if kruntimes:
             peer_rate = measure(name, kruntimes)
             print(f"  Berth is {rate / peer_rate:.1f} times as fast as kruntimes")
             print(f"  With four calls, it is {four_calls_rate / peer_rate:.1f} times as fast")
 
-        are_goals_met &= kept >= limit
+        are_goals_met &= kept >= FOUR_CALLS_GOAL
         if name == "one-pool":
             are_goals_met &= rate >= GOAL * bare_rate
     return are_goals_met

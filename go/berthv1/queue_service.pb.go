@@ -662,7 +662,10 @@ type DriveCall_Plan struct {
 }
 
 type DriveCall_Reserve struct {
-	// A call of Reserve.
+	// A call of Reserve. To save a round trip, send it right after the Filter and Score of an attempt that was popped
+	// on this stream, with the `attempt_id` and no `candidate`. It reserves what that Score chooses. If Filter finds no
+	// candidate, or either call fails, it is skipped: it fails with INVALID_FIELD and the metadata key `skipped`,
+	// and appears in no metric and no audit line.
 	Reserve *ReserveRequest `protobuf:"bytes,8,opt,name=reserve,proto3,oneof"`
 }
 
@@ -673,8 +676,8 @@ type DriveCall_Release struct {
 
 type DriveCall_Bind struct {
 	// A call of Bind. To save a round trip, send it right after the Reserve of an attempt that was popped on this
-	// stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. It fails with
-	// INVALID_FIELD if the Reserve has failed.
+	// stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. If that has
+	// failed or was skipped, it is skipped too.
 	Bind *BindRequest `protobuf:"bytes,10,opt,name=bind,proto3,oneof"`
 }
 

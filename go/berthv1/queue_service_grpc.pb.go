@@ -33,7 +33,8 @@ const (
 // no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
 type QueueServiceClient interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
-	// Pop also waits while another connection decides the items that it has popped.
+	// Pop also waits while another connection decides the items that it has popped. It fails with NOT_SYNCED until the
+	// server has read the whole cluster.
 	Pop(ctx context.Context, in *PopRequest, opts ...grpc.CallOption) (*PopResponse, error)
 	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls.
 	Done(ctx context.Context, in *DoneRequest, opts ...grpc.CallOption) (*DoneResponse, error)
@@ -114,7 +115,8 @@ type QueueService_DriveClient = grpc.BidiStreamingClient[DriveRequest, DriveResp
 // no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
 type QueueServiceServer interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
-	// Pop also waits while another connection decides the items that it has popped.
+	// Pop also waits while another connection decides the items that it has popped. It fails with NOT_SYNCED until the
+	// server has read the whole cluster.
 	Pop(context.Context, *PopRequest) (*PopResponse, error)
 	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls.
 	Done(context.Context, *DoneRequest) (*DoneResponse, error)

@@ -5,6 +5,7 @@ import pytest
 import berth
 from berth_server.driver.loop import Driver
 from berth_server.rpc.remote import RemotePlacing
+from testkit.fakes.clock import rest
 from testkit.harness import Harness
 
 LEASE = 5.0
@@ -18,6 +19,7 @@ async def drive(harness: Harness, *drivers: Driver) -> None:
         for driver in drivers:
             taken += await driver.step(wait=0)
             await driver.wait_for_attempts()
+        await rest()  # a Run that moves its workspace is bound in the background
         await harness.service.drain()
         if not harness.pump() and not taken:
             return

@@ -329,7 +329,11 @@ class DriveCall(_message.Message):
 
     @_builtins.property
     def reserve(self) -> _placement_service_pb2.ReserveRequest:
-        """A call of Reserve."""
+        """A call of Reserve. To save a round trip, send it right after the Filter and Score of an attempt that was popped
+        on this stream, with the `attempt_id` and no `candidate`. It reserves what that Score chooses. If Filter finds no
+        candidate, or either call fails, it is skipped: it fails with INVALID_FIELD and the metadata key `skipped`,
+        and appears in no metric and no audit line.
+        """
 
     @_builtins.property
     def release(self) -> _placement_service_pb2.ReleaseRequest:
@@ -338,8 +342,8 @@ class DriveCall(_message.Message):
     @_builtins.property
     def bind(self) -> _placement_service_pb2.BindRequest:
         """A call of Bind. To save a round trip, send it right after the Reserve of an attempt that was popped on this
-        stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. It fails with
-        INVALID_FIELD if the Reserve has failed.
+        stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. If that has
+        failed or was skipped, it is skipped too.
         """
 
     def __init__(

@@ -65,7 +65,8 @@ class QueueServiceServicer(object):
 
     def Pop(self, request, context):
         """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
-        Pop also waits while another connection decides the items that it has popped.
+        Pop also waits while another connection decides the items that it has popped. It fails with NOT_SYNCED until the
+        server has read the whole cluster.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -20,7 +20,8 @@ class QueueServiceStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Pop: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.PopRequest, _queue_service_pb2.PopResponse]
     """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
-    Pop also waits while another connection decides the items that it has popped.
+    Pop also waits while another connection decides the items that it has popped. It fails with NOT_SYNCED until the
+    server has read the whole cluster.
     """
     Done: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.DoneRequest, _queue_service_pb2.DoneResponse]
     """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls."""
@@ -45,7 +46,8 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_queue_service_pb2.PopRequest, _abc.Awaitable[_queue_service_pb2.PopResponse]],
     ) -> _abc.Awaitable[_queue_service_pb2.PopResponse]:
         """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
-        Pop also waits while another connection decides the items that it has popped.
+        Pop also waits while another connection decides the items that it has popped. It fails with NOT_SYNCED until the
+        server has read the whole cluster.
         """
 
     @_abc_1.abstractmethod

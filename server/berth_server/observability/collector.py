@@ -34,17 +34,19 @@ _MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 @contextmanager
 def reading_much() -> Iterator[None]:
-    """Disable garbage collection while the initial state is loaded, then freeze the loaded objects.
-
-    This also raises the threshold of generation 0, for the rest of the process's life.
-    """
+    """Disable garbage collection while the initial state is loaded, then `freeze_loaded`."""
     gc.disable()
     try:
         yield
-        gc.freeze()
-        gc.set_threshold(YOUNG_GENERATION_THRESHOLD)
+        freeze_loaded()
     finally:
         gc.enable()
+
+
+def freeze_loaded() -> None:
+    """Freeze what the process has loaded so far, and raise the threshold of generation 0 for the rest of its life."""
+    gc.freeze()
+    gc.set_threshold(YOUNG_GENERATION_THRESHOLD)
 
 
 class Collector:

@@ -16,8 +16,8 @@ from berth_server.driver.four_calls import TRIES
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle
-from berth_server.rpc.stream.call_ordering import FREE_CALLS
 from berth_server.rpc.stream.driver_stream import RATE_SHARE
+from berth_server.rpc.stream.popped_attempts import FREE_CALLS
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog

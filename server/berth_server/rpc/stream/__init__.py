@@ -5,4 +5,5 @@
 - `call`: the state of one call.
 - `rules`: the limits and metrics that all streams share.
 - `call_ordering`: makes the calls for one item run in the order in which they were sent.
+- `popped_attempts`: lets the calls of an attempt leave out the results of its earlier calls.
 """
