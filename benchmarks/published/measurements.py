@@ -16,7 +16,7 @@ from benchmarks.lived_in import calls, full_size, headline, loads
 from benchmarks.lived_in.track import Load
 from benchmarks.peers import gang_backlog
 from benchmarks.peers.__main__ import cases, compare
-from benchmarks.real_cluster import runs, sizing
+from benchmarks.real_cluster import programs, runs, sizing
 from testkit.lived_in.cluster import LivedIn
 
 Race = dict[str, Sequence[float]]
@@ -78,7 +78,7 @@ def _memory_on(nodes: int) -> float:
 
 def _calls() -> list[str]:
     with headline.loaded(_NODES) as (cluster, world):
-        return list(uvloop.run(calls.table(cluster, world, (calls.SECURED, calls.STANDBY))))
+        return list(uvloop.run(calls.table(cluster, world, (calls.SECURED,))))
 
 
 def _full_size() -> Race:
@@ -109,6 +109,7 @@ MEASUREMENTS: Final[Mapping[str, Callable[[], Any]]] = {
     "calls": _calls,
     **{f"memory-{nodes}": partial(_memory_on, nodes) for nodes in (20, 200)},
     **{f"sizing-{size}": partial(sizing.measure, size) for size in sizing.SIZES},
+    **{f"programs-{name}": partial(programs.measure, finished) for name, finished in programs.CASES.items()},
     "waiting-gangs": _waiting_gangs,
     "full-size": _full_size,
 }

@@ -6,7 +6,7 @@ from math import floor, log10
 from typing import Any, Final, NamedTuple
 
 from benchmarks.lived_in import full_size, headline
-from benchmarks.real_cluster import runs, sizing
+from benchmarks.real_cluster import programs, runs, sizing
 
 Results = Mapping[str, Any]
 
@@ -89,6 +89,14 @@ def _extender(results: Results) -> Iterator[str]:
     return _table(("kube-scheduler", "Pods bound per second"), rows)
 
 
+def _sizing_of_programs(results: Results) -> Iterator[str]:
+    rows = []
+    for name, finished in programs.CASES.items():
+        peaks = programs.Peaks(*results[f"programs-{name}"])
+        rows.append((finished.title, *(f"{peak:,.0f}" for peak in (*peaks, peaks.default_install))))
+    return _table(("finished Runs", "server", "separate driver", "guard", "default install"), rows)
+
+
 def _sizing_for_runs(results: Results) -> Iterator[str]:
     rows = []
     for size in sizing.SIZES:
@@ -127,6 +135,7 @@ def _rounded(value: float, digits: int = 3) -> str:
 TABLES: Final[Mapping[str, Callable[[Results], Iterable[str]]]] = {
     "runs": lambda results: _race("2,000 Runs on 100 Runtime Pods", "the least scheduler", _RUNS, results),
     "pods": lambda results: _race("case", _KUBE, _PODS, results),
+    "sizing-of-programs": _sizing_of_programs,
     "sizing-for-runs": _sizing_for_runs,
     "sizing-for-pods": _sizing_for_pods,
     "calls": lambda results: results["calls"],

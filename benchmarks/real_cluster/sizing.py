@@ -1,4 +1,4 @@
-"""Memory and CPU of one replica on clusters of several sizes.
+"""Memory and CPU of one replica on clusters of several sizes. `main` also prints the figures of `programs`.
 
 `berth-server` runs as a process against a real API server. Every figure is memory or CPU time of that process, so none
 depends much on other load on the machine. Sizes may be given as arguments.
@@ -11,6 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
+from benchmarks.real_cluster import programs
 from benchmarks.support import node_worlds, worlds
 from benchmarks.support.worlds import Json
 from testkit.cluster.api import admin
@@ -88,7 +89,9 @@ def measure(size: int) -> dict[str, Use]:
 
 
 def main() -> None:
-    """Print one row for each size, with and without Pods."""
+    """Print the memory of each program, and then one row for each size, with and without Pods."""
+    for finished in programs.CASES.values():
+        print(f"finished Runs: {finished.title}: {programs.measure(finished)}", flush=True)
     print(_HEAD, flush=True)
     for size in map(int, sys.argv[1:] or SIZES):
         for mode, use in measure(size).items():

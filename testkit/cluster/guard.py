@@ -45,7 +45,7 @@ def guarding(cluster: Cluster, rendered: Rendered, folder: Path) -> Iterator[lis
             pod = {"metadata": template["metadata"] | {"name": name}, "spec": template["spec"]}
             cluster.call("POST", f"/api/v1/namespaces/{NAMESPACE}/pods", pod)
         for replica, port in zip(replicas, ports.values(), strict=True):
-            replica.wait_until(lambda port=port: _is_ready(port))
+            replica.wait_until(lambda port=port: is_ready(port))
         yield replicas
 
 
@@ -57,7 +57,8 @@ def _route(cluster: Cluster, ports: dict[str, int]) -> None:
     cluster.call("PUT", f"{CONFIGURATIONS}/{NAME}", configuration)
 
 
-def _is_ready(port: int) -> bool:
+def is_ready(port: int) -> bool:
+    """Whether the guard on this port has listed all that it follows."""
     try:
         with urllib.request.urlopen(f"https://127.0.0.1:{port}/readyz", context=unverified_tls(), timeout=10):
             return True

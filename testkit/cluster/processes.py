@@ -168,8 +168,9 @@ class Cluster:
         """Write (key below /registry, object) straight to etcd: much faster than the API, and with no validation."""
         texts = ({"key": f"/registry/{key}", "value": json.dumps(value)} for key, value in objects)
         puts = ({name: base64.b64encode(text.encode()).decode() for name, text in each.items()} for each in texts)
-        # etcd limits a transaction to 128 operations and 1.5 MiB.
-        while batch := list(islice(puts, 50)):
+        # etcd limits a transaction to 128 operations and 1.5 MiB. The first object of a batch stands for the others.
+        for first in puts:
+            batch = [first, *islice(puts, min(49, 2**20 // len(first["value"])))]
             self._etcd_call("kv/txn", {"success": [{"request_put": each} for each in batch]})
 
     def stored_keys(self, resource: str) -> set[str]:

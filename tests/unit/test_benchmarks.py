@@ -15,6 +15,7 @@ from benchmarks.peers import gang_backlog
 from benchmarks.published import tables
 from benchmarks.published.__main__ import PAGE, collect
 from benchmarks.published.measurements import setting
+from benchmarks.real_cluster import programs
 from benchmarks.support.limits import judge, read_entries
 from berth.cli import VERBS
 from berth_server.rpc.method_rights import READS, RIGHTS
@@ -85,10 +86,12 @@ def test_an_interrupted_publication_resumes(tmp_path):
 def test_each_published_table_is_written_between_its_markers():
     results = defaultdict(lambda: defaultdict(lambda: (0.004, 0.008, 0.5)), calls=["| calls |"], setting=setting())
     results |= {"memory-20": 130, "memory-200": 200}
+    results |= {f"programs-{name}": [120, 60, 90] for name in programs.CASES}
     page = tables.filled(PAGE.read_text(), results)
     assert tables.filled(page, results) == page
     assert "| median wait in a stream of 25 Runs a second, ms | 4 | 8 | 2 |\n" in page
     assert "| in ten namespaces | 0.004 | 0.008 | 0.5 |\n" in page
+    assert "| none | 120 | 60 | 90 | 420 |\n" in page
     with pytest.raises(ValueError, match="must mark each of"):
         tables.filled(page.replace("measured: pods", ""), results)
 

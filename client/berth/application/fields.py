@@ -226,8 +226,8 @@ def _mistakes_in_mode(run: Any) -> Findings:
 
 
 def _certain_typo(path: Path, key: str, hint: str) -> tuple[Path, str]:
-    field_path, message = _unknown_field_finding(path, key, hint)
-    return field_path, Misspelling(message)
+    """The object is refused for such a field, so the message must not call it ignored."""
+    return (*path, key), Misspelling(f'unknown field "{key}"; {hint}')
 
 
 def beside_template(value: Any, template: Path) -> Findings:
@@ -248,8 +248,10 @@ def _most_similar_name(key: str, names: Iterable[str], cutoff: float) -> str:
 
 
 def _near_miss_finding(path: Path, key: str, similar_field: str) -> tuple[Path, str]:
-    field_path, message = _unknown_field_finding(path, key, f'did you mean "{similar_field}"?')
-    return field_path, Misspelling(message) if _is_typo_of(str(key), similar_field) else message
+    hint = f'did you mean "{similar_field}"?'
+    if _is_typo_of(str(key), similar_field):
+        return _certain_typo(path, key, hint)
+    return _unknown_field_finding(path, key, hint)
 
 
 def _is_typo_of(key: str, known_field: str) -> bool:

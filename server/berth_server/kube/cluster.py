@@ -1,6 +1,6 @@
 """The `Store` of a real cluster: reads from and writes to an API server.
 
-Lists and watches go to one `Informer` for each kind. Writes are built here and sent by a `WriteSender`, which chooses
+It inherits its lists and watches from `Informers`. Writes are built here and sent by a `WriteSender`, which chooses
 the timeout and turns a failure into a KubeError.
 
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
@@ -10,7 +10,7 @@ server refuses an ExactPatch as invalid, the change is sent again as an update i
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from http import HTTPStatus
@@ -22,19 +22,18 @@ from typing_extensions import override
 
 from berth_server.api.ports import (
     KubeError,
-    Listing,
     ObjectRef,
     OutcomeUnknownError,
     RefusedError,
     Store,
     ThrottledError,
-    WatchEvent,
 )
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
 from berth_server.kube.client.discovery import Start, minor_version, read_start_state
 from berth_server.kube.client.errors import DEFAULT_RETRY_AFTER, UnavailableError, read_failure, write_failure
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
+from berth_server.kube.informer.informer import SILENCE_SECONDS
+from berth_server.kube.informer.informers import Informers
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteScope, WriteTimeout
 from berth_server.objects import wire
@@ -52,7 +51,7 @@ ExtendLease = Callable[[int], AbstractAsyncContextManager[int]]
 """Takes the extra seconds that a write wants, and yields those that it gets. Without an election, it gets all."""
 
 
-class KubernetesStore(Store):
+class KubernetesStore(Informers, Store):
     """Implements `api.ports.Store`. Belongs to one event loop."""
 
     def __init__(
@@ -66,48 +65,14 @@ class KubernetesStore(Store):
         silence: float = SILENCE_SECONDS,
         extend_lease: ExtendLease = nullcontext,
     ) -> None:
-        """After `silence` seconds in which a watch sends nothing, its connection is considered dead."""
+        super().__init__(connection, scheme, metrics, log, clock, silence=silence)
         self._connection = connection
         self._scheme = scheme
         self._sender = WriteSender(connection, scheme, extend_lease, clock.monotonic)
-        self._informers = {
-            name: Informer(followed, scheme.decoder, connection, metrics, log, clock, silence=silence)
-            for name, followed in scheme.followed.items()
-        }
-
-    @override
-    def list(self, kind: str) -> AsyncIterator[Listing]:
-        """Waits while the API server is unavailable or does not yet serve a required resource."""
-        return self._informers[kind].list()
-
-    @override
-    def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """Reconnects when a connection is lost."""
-        return self._informers[kind].watch(since)
-
-    @override
-    def age(self, kind: str) -> float:
-        return self._informers[kind].age()
-
-    @override
-    async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:
-        return await self._informers[kind].version_to_reach(since, namespace)
-
-    async def last_served_change(self, kind: str, since: int) -> int:
-        """Return the version that a watch at `since` must reach to show all that a new watch would show."""
-        return await self._informers[kind].last_served_change(since)
 
     def busy(self) -> bool:
         """Whether many writes were sent just now. The event recorder then delays Kubernetes Events."""
         return self._sender.is_busy()
-
-    async def newest(self, kind: str) -> int:
-        """Return the API server's current resource version for `kind`. Raises a KubeError."""
-        return await self._informers[kind].newest()
-
-    async def last_change(self, kind: str, since: int, until: int) -> int:
-        """Return the version that a watch from `since` must reach to show every change up to `until`."""
-        return await self._informers[kind].last_change(since, until)
 
     @override
     async def read(self, ref: ObjectRef) -> Resource:

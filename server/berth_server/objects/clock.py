@@ -14,6 +14,8 @@ from typing_extensions import override
 
 SECOND: Final = 1_000_000
 """Wall time is integer microseconds since the epoch, so that a boundary such as 15.000 s compares exactly."""
+FOR_EVER: Final = 2**62
+"""A wall time that is never reached."""
 _SINCE_BOOT: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _RESOLUTION: Final = 0.001
 """Seconds added to each timer. The event loop may fire a timer this much early, when nothing is due yet."""

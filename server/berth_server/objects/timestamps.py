@@ -42,6 +42,11 @@ def format_time(moment: datetime) -> str:
     return moment.astimezone(UTC).replace(tzinfo=None).isoformat() + "Z"
 
 
+def format_to_the_second(wall: int) -> str:
+    """Format wall microseconds for a message, without the fraction of a second."""
+    return format_time(instant(wall).replace(microsecond=0))
+
+
 @lru_cache(maxsize=1024)
 def micros(text: str | None) -> int | None:
     """Return an RFC 3339 instant in wall microseconds, None if there is none or it can't be parsed."""

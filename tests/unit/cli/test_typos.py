@@ -11,6 +11,7 @@ from testkit.forecasting.releases import RAY, release
 from testkit.pods import node_json, pod_json
 
 CLAIM = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+RUN = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "python"}}
 TYPOS = [
     (release(), "spec.replica", 'did you mean "replicas"?'),
     (release(), "spec.nodeSelector", "it belongs in spec.template.spec"),
@@ -26,6 +27,8 @@ TYPOS = [
         "spec.minReplica",
         'did you mean "minReplicas"?',
     ),
+    (RUN, "spec.mode.sesion", 'did you mean "session"?'),  # codespell:ignore sesion
+    (RUN, "spec.mode.batch", "a mode is task, function or session"),
     (RAY, "spec.workerGroupSpec", 'did you mean "workerGroupSpecs"?'),
     (RAY, "spec.headGroupSpec.nodeSelector", "it belongs in template.spec"),
 ]
@@ -33,8 +36,11 @@ TYPOS = [
 
 @pytest.mark.parametrize(("manifest", "path", "want"), TYPOS, ids=[path for _, path, _ in TYPOS])
 def test_the_warning(manifest, path, want):
-    (warning,) = application.of_manifests([put(manifest, tuple(path.split(".")), 12)]).warnings
-    assert warning.endswith(f'{path}: unknown field "{path.rpartition(".")[2]}" is ignored; {want}')
+    """The warning calls a field ignored only if the object is not refused for it."""
+    read = application.of_manifests([put(manifest, tuple(path.split(".")), 12)])
+    (warning,) = read.warnings
+    fate = "" if read.misspelled else " is ignored"
+    assert warning.endswith(f'{path}: unknown field "{path.rpartition(".")[2]}"{fate}; {want}')
 
 
 @pytest.mark.parametrize(

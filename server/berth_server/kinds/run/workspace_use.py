@@ -3,10 +3,9 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from berth_server.objects.clock import SECOND
+from berth_server.objects.clock import FOR_EVER, SECOND
 from berth_server.objects.timestamps import micros
 
-FOR_EVER: Final = 2**62
 PLACED: Final = "berth.dev/Placed"
 """The condition of a workspace that Berth has moved. Its message is the UID of the first Run."""
 _PAUSE_BETWEEN_RUNS: Final = 60 * SECOND

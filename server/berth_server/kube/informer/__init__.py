@@ -1,5 +1,6 @@
-"""The list and watch of one resource on a real API server.
+"""The list and watch of each resource on a real API server.
 
+- `informers`: has one informer for each kind.
 - `informer`: lists, watches, reconnects, and notices when a resource appears or disappears.
 - `endpoint`: sends the single requests, in the API version that the cluster serves.
 - `backoff`: the delay before the next request.

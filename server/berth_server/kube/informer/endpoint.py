@@ -7,7 +7,7 @@ Nothing is retried here. Each request raises a KubeError if it fails.
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager
 from http import HTTPStatus
-from math import inf
+from math import ceil, inf
 from typing import Final
 from urllib.parse import quote
 
@@ -27,9 +27,12 @@ from berth_server.objects.steps import ShortSteps
 
 PAGE: Final = 500
 """The number of objects that are requested for one page of a list."""
-MAX_PAGE_BYTES: Final = 32 * 2**20
+MAX_PAGE_BYTES: Final = 8 * 2**20
 """A larger page is requested again with fewer objects. 500 Runs with inline sources can have 128 MiB."""
 _PAGE_STEP: Final = 4
+"""The factor by which the number of objects shrinks after such a page, and the most by which it grows again."""
+_PAGE_FILL: Final = 0.75
+"""The part of MAX_PAGE_BYTES that a page should have, which leaves room for somewhat larger objects."""
 
 
 class ResourceEndpoint:
@@ -105,10 +108,11 @@ class ResourceEndpoint:
             except TooLargeError:
                 self._page_size = max(self._page_size // _PAGE_STEP, 1)
                 continue
-            if len(answer.body) * _PAGE_STEP**2 < MAX_PAGE_BYTES:  # the large objects are past
-                self._page_size = min(self._page_size * _PAGE_STEP, PAGE)
             # A 410 means that the continue token expired. The list restarts, as after any other failure.
-            return page_of(answer)
+            page = page_of(answer)
+            growth = min(_PAGE_FILL * MAX_PAGE_BYTES / len(answer.body), _PAGE_STEP)
+            self._page_size = min(ceil(self._page_size * growth), PAGE)
+            return page
 
     async def fetch_namespace_metadata(self, namespace: str) -> ListPage:
         """Return the first page of one namespace's objects, with only their metadata."""

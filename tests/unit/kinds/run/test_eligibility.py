@@ -5,9 +5,8 @@ from typing import Any
 import pytest
 
 from berth_server.kinds.run.eligibility import RunEligibility, retry_ends
-from berth_server.kinds.run.item import NEVER
 from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.clock import SECOND
+from berth_server.objects.clock import FOR_EVER, SECOND
 from berth_server.objects.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
@@ -106,7 +105,7 @@ def test_details_name_what_is_wrong() -> None:
 def test_retry_delay(attempt: int, backoff: str | None, since: float | None, seen: float, want: float | None) -> None:
     """The delay is backoff * 2^(attempt-2), at most 60 s, from the earlier of timestamp and first observation."""
     policy: dict[str, Any] = {} if backoff is None else {"retryPolicy": {"backoff": backoff}}
-    retry_from = NEVER if since is None else NOW + round(since * SECOND)
+    retry_from = FOR_EVER if since is None else NOW + round(since * SECOND)
     judged = item(attempt=attempt, retry_from=retry_from, retry_seen=MONOTONIC + seen, **policy)
     found = RunEligibility().delayed(judged, wall=NOW, monotonic=MONOTONIC)
     if want is None:

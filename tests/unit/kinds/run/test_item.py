@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from berth_server.kinds.run.candidate import candidate_of
-from berth_server.kinds.run.item import NEVER, assigned_at, item_of, retry_of
+from berth_server.kinds.run.item import assigned_at, item_of, retry_of
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.kinds.run.workspace import Workspace, workspace_of
 from berth_server.objects.candidate import Candidate, PoolKey
-from berth_server.objects.clock import SECOND
+from berth_server.objects.clock import FOR_EVER, SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.resources import BasePod
@@ -145,8 +145,8 @@ def ended(at: str | None = ago(3), status: str = "False") -> Json:
     ("thing", "want"),
     [
         pytest.param(waiting(ended()), NOW - 3 * SECOND, id="ended 3 s ago"),
-        pytest.param(waiting(ended(None)), NEVER, id="ended at no known time"),
-        pytest.param(waiting(ended("soon")), NEVER, id="ended at an unparsable time"),
+        pytest.param(waiting(ended(None)), FOR_EVER, id="ended at no known time"),
+        pytest.param(waiting(ended("soon")), FOR_EVER, id="ended at an unparsable time"),
         pytest.param(waiting({"type": "Other", "status": "False"}, ended()), NOW - 3 * SECOND, id="among others"),
         pytest.param(waiting(ended(status="True")), None, id="running"),
         pytest.param(waiting(ended(status="Unknown")), None, id="unknown"),

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from berth_server.api.ports import Listing
-from berth_server.kube.client.errors import TooLargeError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import Informer
 from berth_server.kube.informer.pages import MAX_EMPTY_PAGES, PART, listings_of, page_of, pages_of
 from testkit.builders import SCHEME, run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
+from testkit.fakes.paging_server import PagingServer
 from testkit.harness import new_metrics
 
 if TYPE_CHECKING:
@@ -164,30 +164,11 @@ def test_a_page_is_taken_in_parts(count: int, rest: str, want_parts: list[tuple[
     assert {each.version for each in parts} == {7}
 
 
-class PagingServer:
-    """Serves Runs with inline sources of the given sizes, in pages, as the API server does."""
-
-    def __init__(self, sizes) -> None:
-        self.runs = [run(f"r{number}", source={"inline": "x" * size}) for number, size in enumerate(sizes)]
-        self.asked = 0
-        self.largest = 0
-        """The bytes of the largest page that had more than one Run, and was read to its end."""
-
-    async def request(self, _method, _path, *, params, max_bytes, **_):
-        self.asked += 1
-        start = int(params.get("continue", 0))
-        end = start + int(params["limit"])
-        body = json.dumps(listing(token=str(end) if end < len(self.runs) else "", items=self.runs[start:end])).encode()
-        if len(body) > max_bytes:
-            raise TooLargeError("too large")
-        self.largest = max(self.largest, len(body) if end - start > 1 else 0)
-        return Response(200, body)
-
-
 @pytest.mark.parametrize(
     ("sizes", "most_requests"),
     [
         pytest.param([0] * 1200, 3, id="small objects"),
+        pytest.param([2_000] * 1200, 7, id="pages that are a little too large"),
         pytest.param([10_000] * 300, 12, id="large objects"),
         pytest.param([20_000] * 62 + [0] * 2000, 25, id="the pages grow again after the large objects"),
         pytest.param([0, 2_000_000, 0], 8, id="one object beyond the limit"),
@@ -196,7 +177,8 @@ class PagingServer:
 async def test_a_page_is_limited_in_bytes(sizes, most_requests, monkeypatch):
     limit = 2**20
     monkeypatch.setattr("berth_server.kube.informer.endpoint.MAX_PAGE_BYTES", limit)
-    server, log = PagingServer(sizes), NullLog()
+    server = PagingServer(run(f"r{number}", source={"inline": "x" * size}) for number, size in enumerate(sizes))
+    log = NullLog()
 
     parts = [part async for part in informer_of(server, log, FakeClock()).list()]
 
