@@ -71,6 +71,7 @@ class Ingest(Timed):
         self._log = log
 
         self._tasks: list[asyncio.Task[object]] = []
+        self._has_synced = False
         self._watch_timeouts: dict[str, asyncio.Timeout] = {}
         """The timeout around the open watch of each kind. It has no deadline, and only serves `_abort_watch`."""
         self._version_advanced = asyncio.Event()
@@ -217,8 +218,10 @@ class Ingest(Timed):
 
     @property
     def synced(self) -> bool:
-        """Whether every kind has been listed, or is overdue."""
-        return all(cache.listed or cache.overdue > 0 for cache in self.watch_caches.values())
+        """Whether every kind has been listed, or is overdue. Once true, it stays true."""
+        if not self._has_synced:
+            self._has_synced = all(cache.listed or cache.overdue > 0 for cache in self.watch_caches.values())
+        return self._has_synced
 
     def age(self, kind: str) -> float:
         """Return the seconds since the cache of `kind` was last known to be up to date."""

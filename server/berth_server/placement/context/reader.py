@@ -328,7 +328,7 @@ class Reader:
 
     def view_age(self) -> float:
         """Return the seconds since the stalest view was last known to be up to date."""
-        return max(self._ingest.age(kind) for kind in self._ingest.watch_caches)
+        return max(map(self._ingest.age, self._ingest.watch_caches))
 
     async def require_view(self, read: ReadOptions) -> None:
         """Like `check_view`, but first find out whether a view that seems too old is only quiet."""

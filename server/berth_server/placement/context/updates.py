@@ -76,5 +76,5 @@ class UpdatePublisher:
 
     def flush_events(self) -> None:
         """Publish the state's new events. If a subscriber calls this, the running `publish` passes them on instead."""
-        if not self._is_publishing:
+        if self._state.has_events and not self._is_publishing:
             self.publish()
