@@ -19,7 +19,9 @@ from berth_server.observability.logging import Log
 YOUNG_GENERATION_THRESHOLD: Final = 10_000
 """The allocation count that triggers a collection of generation 0. A few placements would exceed the default, 700."""
 PERIOD_SECONDS: Final = 0.5
-"""The time between two collections of `Collector`."""
+"""The least time between two collections of `Collector`."""
+BUSY_SECONDS: Final = 0.25
+"""The CPU time that must be used between two collections. A process that does little work makes little garbage."""
 PAUSE_SECONDS: Final = 0.003
 """If a collection takes more CPU time than this, its survivors are frozen."""
 THAW_SECONDS: Final = 3600.0
@@ -68,9 +70,14 @@ class Collector:
 
     async def run(self) -> None:
         """Collect until cancelled."""
+        collected_at = self._cpu()
         while True:
             await asyncio.sleep(PERIOD_SECONDS)
-            self.collect()
+            if self._cpu() - collected_at >= BUSY_SECONDS:
+                self.collect()
+                collected_at = self._cpu()
+            else:
+                self._trim_if_due()
 
     def collect(self) -> None:
         """Collect what is not frozen. Once an hour, if the heap has grown by a quarter, collect everything."""

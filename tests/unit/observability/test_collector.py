@@ -1,5 +1,6 @@
 """Garbage collections stay small while the state is replaced, and frozen cycles are freed in the end."""
 
+import asyncio
 import gc
 import sys
 import weakref
@@ -8,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from berth_server.observability.collector import PAUSE_SECONDS, THAW_SECONDS, Collector
+from berth_server.observability.collector import BUSY_SECONDS, PAUSE_SECONDS, PERIOD_SECONDS, THAW_SECONDS, Collector
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 
@@ -86,3 +87,32 @@ def test_frozen_cycles(
         clock.advance(THAW_SECONDS)
         collector.collect()
     assert len(log.lines) == want_freed
+
+
+@pytest.mark.parametrize(
+    ("cpu_per_period", "want"),
+    [
+        pytest.param(0.0, 0, id="idle"),
+        pytest.param(BUSY_SECONDS / 4, 2, id="little work adds up"),
+        pytest.param(PERIOD_SECONDS, 8, id="busy"),
+    ],
+)
+async def test_collections_follow_the_work(monkeypatch: pytest.MonkeyPatch, cpu_per_period: float, want: int) -> None:
+    clock = FakeClock()
+    collections = []
+
+    async def sleep(seconds: float) -> None:
+        if clock.monotonic() - began >= 8 * PERIOD_SECONDS:
+            raise asyncio.CancelledError
+        clock.advance(seconds)
+
+    began = clock.monotonic()
+    collector = Collector(
+        clock.monotonic, NullLog(), lambda: (clock.monotonic() - began) / PERIOD_SECONDS * cpu_per_period
+    )
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio, "sleep", sleep)
+        patch.setattr(gc, "collect", lambda: collections.append(clock.monotonic()))
+        with pytest.raises(asyncio.CancelledError):
+            await collector.run()
+    assert len(collections) == want
