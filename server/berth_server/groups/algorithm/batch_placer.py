@@ -76,9 +76,10 @@ class _Race:
 class BatchPlacer:
     """Places members in several domains of one pool, and records their resource usage in the classes' shared view."""
 
-    def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
-        """`domains` holds the rows of each domain, ascending."""
+    def __init__(self, context: PlacementContext, domains: Sequence[Rows], most_per_row: int = _MAX_MERGED) -> None:
+        """`domains` holds the rows of each domain, ascending. Pass `most_per_row` if no row fits more members."""
         self._context = context
+        self._most_per_row = most_per_row
         self._domain_count = len(domains)
         self._width = max(1, *map(len, domains))
         grid = np.full((self._domain_count, self._width), NO_ROW, np.intp)
@@ -99,7 +100,9 @@ class BatchPlacer:
         for _, members_of_class in groupby(classes):
             member_count = len(list(members_of_class))
             end = start + member_count
-            batch_size = largest_batch if member_count >= MIN_MERGED else 1
+            # A batch computes keys once for each member of the fullest row, and sorting costs about as much again.
+            is_worth_a_batch = member_count >= min(MIN_MERGED, self._most_per_row + 2)
+            batch_size = largest_batch if is_worth_a_batch else 1
             for first in range(start, end, batch_size):
                 yield slice(first, min(first + batch_size, end))
             start = end
@@ -168,11 +171,11 @@ class BatchPlacer:
         race = _Race(self._domain_count, self._width, count)
         bids = _Bids(np.arange(len(self._row_of_cell)), self._current_keys(member_class))
         rounds = []
-        for _ in range(count):
+        while True:
             race.enter(bids)
             bids = race.contenders(bids)
             rounds.append(bids)
-            if not len(bids.cells):
+            if not len(bids.cells) or len(rounds) == min(count, self._most_per_row):
                 break
             await self._context.pause()
             # A cell's next bid is its key once it has one more member.
@@ -238,10 +241,11 @@ class BatchPlacer:
 
         Keys omit such scores. That is right only if they are equal for all feasible rows of a domain.
         """
+        domains = feasible_cells // self._width
+        is_next_in_same_domain = domains[1:] == domains[:-1]
         for raw_scores in member_class.sort_keys.omitted_scores(self._row_of_cell[feasible_cells]):
-            is_next_in_same_domain = np.diff(feasible_cells // self._width) == 0
-            difference_to_next = np.diff(raw_scores)
-            if difference_to_next[is_next_in_same_domain].any():
+            differs_from_next = raw_scores[1:] != raw_scores[:-1]
+            if np.count_nonzero(differs_from_next & is_next_in_same_domain):
                 raise IncomparableError
 
 

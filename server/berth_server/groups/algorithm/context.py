@@ -14,6 +14,7 @@ cached rows are dropped if the state changed during the pause.
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
+from math import inf
 from typing import Final, TypeVar
 
 import numpy as np
@@ -165,13 +166,13 @@ class PlacementContext:
                 found.update(region for region in regions if ranks[self.rows(cycle.view, region)].any())
         return found
 
-    async def steering_cost(self, placed: Sequence[Placed], *, of_domain: bool = False) -> int:
+    async def steering_cost(self, placed: Sequence[Placed], *, of_domain: bool = False, enough: float = inf) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.
 
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
 
         Pass `of_domain` to compare topology domains. Another domain may suit the wishes of a member less, so such
-        a member then counts only on the Nodes that it must avoid.
+        a member then counts only on the Nodes that it must avoid. The sum stops once it is `enough`.
         """
         wanted_candidates = self._candidates_wanted_by_gangs(placed)
         if not wanted_candidates:
@@ -185,6 +186,8 @@ class PlacementContext:
             cost = self._steering_cost_of(member, of_domain=of_domain)
             if cost is not None:
                 total += cost
+                if total >= enough:
+                    break
                 self.trial.place(member.item, member.candidate, member.assumed)  # the next member's cost depends on it
         self.trial.undo(mark)
         return total
@@ -218,9 +221,11 @@ class PlacementContext:
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
-        if of_domain and not steering.must_avoid()[row] and steering.has_preferences(row):
+        # A conflict gives the same cost as a lack of capacity, but takes two PreFilters to find.
+        cost: int = steering.costs(capacity_only=True).item(row) or steering.costs().item(row)
+        if cost and of_domain and not steering.must_avoid()[row] and steering.has_preferences(row):
             return 0
-        return steering.costs().item(row)
+        return cost
 
     # --- topology domains -------------------------------------------------------------------------------------------
 

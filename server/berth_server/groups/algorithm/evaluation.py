@@ -108,8 +108,7 @@ async def _improve_by_steering(
 ) -> Outcome:
     """Return a steered outcome if it places no fewer members and has a lower cost, or else `unsteered`."""
     last_resort_cost = await context.last_resort_cost(unsteered.placed)
-    unsteered_cost = last_resort_cost, await context.steering_cost(unsteered.placed)
-    if not any(unsteered_cost):
+    if not last_resort_cost and not await context.steering_cost(unsteered.placed, enough=1):
         return unsteered
 
     context.steers = True
@@ -121,7 +120,9 @@ async def _improve_by_steering(
     taints = await context.count_avoided_taints(steered.placed)
     if taints and taints > await context.count_avoided_taints(unsteered.placed):
         return unsteered
-    steered_cost = await context.last_resort_cost(steered.placed), await context.steering_cost(steered.placed)
+    steering_cost = await context.steering_cost(steered.placed)
+    steered_cost = await context.last_resort_cost(steered.placed), steering_cost
+    unsteered_cost = last_resort_cost, await context.steering_cost(unsteered.placed, enough=steering_cost + 1)
     return steered if steered_cost < unsteered_cost else unsteered
 
 

@@ -19,13 +19,14 @@ from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.framework.cycle import ALL
-from berth_server.framework.extension_points import NO_ROW, Codes
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes
+from berth_server.framework.standing import capacity_for_one_item
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import leaf_outcome
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.algorithm.member_classes import MemberClasses
-from berth_server.groups.algorithm.member_rows import count_copies_by_capacity
+from berth_server.groups.algorithm.member_rows import count_copies_within
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.model.outcome import Outcome, Placed, Region, RejectedMember
 from berth_server.groups.model.tree import Leaf
@@ -122,15 +123,17 @@ class CountingEvaluator(DomainEvaluator):
         """`subject` has the PodGroup (`leaf`), its classes, and the rows of each region to try (`regions`)."""
         self._subject = subject
         (self._class,) = subject.classes.distinct
+        self._members_per_row = np.zeros(len(subject.classes.view.columns), np.int64)
+        """How many members each row takes, once `outcomes` has counted them."""
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
         """Return each region's outcome, without placements, and the usage that the members would add there."""
-        members_per_row, codes_when_full = self._fill_all_rows()
+        codes_when_full = self._fill_all_rows()
         outcomes = []
         for region, rows in self._subject.regions.items():
             await self._subject.context.pause()
-            fitting = min(int(members_per_row[rows].sum()), len(self._subject.leaf.pending))
+            fitting = min(int(self._members_per_row[rows].sum()), len(self._subject.leaf.pending))
             outcome = self._outcome_of_domain(region, fitting, codes_when_full)
             load = Load()
             if outcome.fits and fitting:
@@ -138,18 +141,13 @@ class CountingEvaluator(DomainEvaluator):
             outcomes.append((outcome, load))
         return outcomes
 
-    def _fill_all_rows(self) -> tuple[Int64s, Codes]:
-        """Fill the rows of the view. Return for each row how many members it took, and why it rejects one more."""
-        classes = self._subject.classes
-        pool_size = len(self._class.cycle.view.columns)
+    def _fill_all_rows(self) -> Codes:
+        """Fill the rows of the view, and note how many members each took. Return why each row rejects one more."""
+        pool_size = len(self._members_per_row)
         rows = self._rows_to_evaluate(pool_size)
-
-        members_per_row = np.zeros(pool_size, np.int64)
-        members_per_row[rows] = count_fitting_members(classes, rows)
-        classes.set_members_on_rows(rows, members_per_row[rows])
         codes_when_full = np.zeros(pool_size, np.uint8)
-        codes_when_full[rows] = self._class.cycle.filter(rows)
-        return members_per_row, codes_when_full
+        self._members_per_row[rows], codes_when_full[rows] = fill_rows(self._subject.classes, rows)
+        return codes_when_full
 
     def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
         """Return the rows of the regions if they are few, as for a gang that is tied to one rack, or else all rows."""
@@ -191,8 +189,13 @@ class CountingEvaluator(DomainEvaluator):
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
         """Return the row of each of the first `count` members, if they are placed on these `rows` of one region."""
+        rows_with_room = rows[self._members_per_row[rows] > 0]
+        # As in `Cycle.choose`, a single row needs no scores, unless a custom plugin could fail.
+        if len(rows_with_room) == 1 and not self._class.cycle.profile.custom:
+            return [int(rows_with_room[0])] * count
+
         self._subject.classes.clear_rows()
-        placer = BatchPlacer(self._subject.context, [rows])
+        placer = BatchPlacer(self._subject.context, [rows], int(self._members_per_row[rows].max(initial=1)))
         chosen: list[int] = []
         for batch in placer.batches([_ONLY_CLASS] * count):
             (rows_in_region,) = await placer.place(self._class, batch.stop - batch.start)
@@ -208,37 +211,35 @@ class CountingEvaluator(DomainEvaluator):
         return min(left_over, self._subject.allowed_rejections + 1)
 
 
-def count_fitting_members(classes: MemberClasses, rows: Rows | slice) -> Int64s:
-    """Return how many members of the single class fit on each of `rows`, up to the number of members.
+def fill_rows(classes: MemberClasses, rows: Rows | slice) -> tuple[Int64s, Codes]:
+    """Put as many members of the single class on each of `rows` as fit there, up to the number of members.
 
-    This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
+    Return how many each row has taken, and the code with which it rejects one more. This is a bisection on all rows at
+    once. Each probe puts members on the rows, and asks the filters for one more.
     """
     classes.clear_rows()
+    cycle = classes.distinct[0].cycle
     member_count = len(classes.of_member)
-    by_capacity = count_copies_by_capacity(classes.distinct[0].cycle, member_count)[rows]
+    capacity = capacity_for_one_item(cycle.profile, cycle.item, cycle.view)
+    by_capacity = count_copies_within(cycle, capacity, member_count)[rows]
     # `low` members are known to fit on each row, and more than `high` do not.
     low = np.zeros(len(by_capacity), np.int64)
     high = np.full(len(by_capacity), member_count, np.int64)
-    # Usually capacity alone decides, and the first two guesses decide the row. The third decides the rows that take one
-    # member, as with a host port. After these three, bisect.
-    first_guesses: list[Int64s | int] = [by_capacity, by_capacity + 1, 2]
-    while (low < high).any():
-        guess = first_guesses.pop(0) if first_guesses else (low + high + 1) // 2
-        probe = np.minimum(np.maximum(guess, low + 1), high)  # the guess, limited to the counts that are still open
-        fits = _do_members_fit(classes, rows, probe)
-
-        is_known = low >= high
-        low = np.where(fits, probe, low)
-        high = np.where(fits | is_known, high, probe - 1)
-    return low
-
-
-def _do_members_fit(classes: MemberClasses, rows: Rows | slice, counts: Int64s) -> NDArray[np.bool_]:
-    """Return for each row whether it takes its count of members: whether the last one passes beside the others."""
-    all_but_last = np.maximum(counts - 1, 0)
-    classes.set_members_on_rows(rows, all_but_last)
-    fits: NDArray[np.bool_] = classes.distinct[0].cycle.filter(rows) == 0
-    return fits
+    guess = by_capacity - 1
+    probes = 0
+    while True:
+        probes += 1
+        placed = np.maximum(np.minimum(guess, high - 1), low)  # a row whose count is known gets that many
+        classes.set_members_on_rows(rows, placed)
+        codes = cycle.filter(rows)
+        takes_another = (codes == FEASIBLE) & (low < high)
+        low = np.where(takes_another, placed + 1, low)
+        high = np.where(takes_another, high, placed)
+        if (low == high).all() and (placed == low).all():
+            return placed, codes
+        # Usually a row takes what its capacity allows, or none, as with a taint, and the second probe shows that. The
+        # third decides the rows that take one member, as with a host port. After these three, bisect.
+        guess = low if probes < 3 else (low + high) // 2
 
 
 _MAX_CELLS: Final = 2**18

@@ -229,7 +229,7 @@ class GreedyPass:
     async def _try_and_undo(self, group: Tree, region: Region) -> RegionResult:
         """Try a group in one region, then undo its placements. Return the outcome and the load that it would add."""
         await self._context.pause()
-        if self._context.leaves_last_resorts and isinstance(group, Leaf):
+        if self._context.steers and isinstance(group, Leaf):
             with suppress(IncomparableError):  # arrays give the same result faster, if the members allow them
                 if evaluator := await self._make_evaluator(group, [region]):
                     ((outcome, load),) = await evaluator.outcomes()

@@ -38,12 +38,13 @@ _SKIPPED: Final = object()
 """In place of a class key: the plugin does not apply to the member."""
 
 
-class _Demand(NamedTuple):
-    """What a member uses of one resource."""
+class _Demands(NamedTuple):
+    """What a member uses of the resources that its pool knows."""
 
-    used: Int64s
-    """The usage of this resource on all rows, to which members are added."""
-    amount: int
+    resources: Rows
+    """The index of each resource in the pool's arrays."""
+    amounts: Int64s
+    """As [resources, 1]."""
 
 
 class _RepellingFilter(NamedTuple):
@@ -129,10 +130,12 @@ class MemberClass:
 
         `rows` must not contain duplicates. Sums are capped at MAX_UNITS.
         """
-        for used, amount in self._demands:
-            # Each step is capped before it is computed, so that nothing overflows an int64.
-            added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
-            used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
+        resources, amounts = self._demands
+        cells = (resources, rows) if isinstance(rows, slice) else (resources[:, np.newaxis], rows)
+        used = self.cycle.view.used
+        # Each step is capped before it is computed, so that nothing overflows an int64.
+        added = amounts if counts is None else np.minimum(counts, MAX_UNITS // amounts) * amounts
+        used[cells] = np.minimum(used[cells], MAX_UNITS - added) + added
 
         for repelling in self._repelling_filters:
             new_codes = repelling.codes_with_member[rows]
@@ -171,7 +174,7 @@ class MemberClass:
         return key
 
 
-def _demands_of(cycle: Cycle) -> list[_Demand]:
+def _demands_of(cycle: Cycle) -> _Demands:
     """Return what the cycle's item uses of each resource that its pool knows."""
     amount_by_index: dict[int, int] = {}
     # The `tally` has amounts that are summed up like requests, but that no capacity limits.
@@ -179,7 +182,8 @@ def _demands_of(cycle: Cycle) -> list[_Demand]:
         index = cycle.view.columns.resources.get(resource)
         if index is not None and amount:
             amount_by_index[index] = min(amount_by_index.get(index, 0) + amount, MAX_UNITS)
-    return [_Demand(cycle.view.used[index], amount) for index, amount in amount_by_index.items()]
+    amounts = np.array(list(amount_by_index.values()), np.int64)
+    return _Demands(np.array(list(amount_by_index), np.intp), amounts[:, np.newaxis])
 
 
 def _predict_repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:

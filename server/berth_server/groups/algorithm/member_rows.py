@@ -95,20 +95,17 @@ def _fixed_inputs(cycle: Cycle) -> Hashable:
     return id(profile), *(profile.plugins[name].class_key(cycle.item) for name in profile.fixed)
 
 
-def count_copies_by_capacity(cycle: Cycle, most: int) -> Int64s:
-    """Return for each row how many copies of the cycle's item its free capacity could take, up to `most`."""
-    view = cycle.view
-    capacity = view.columns.capacity
-    counts = np.full(len(view.columns), most, np.int64)
+def count_copies_within(cycle: Cycle, free: Int64s, most: int) -> Int64s:
+    """Return for each row how many copies of the cycle's item the `free` capacity could take, up to `most`."""
+    columns = cycle.view.columns
+    # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
+    is_listed = columns.capacity > 0
+    counts = np.full(len(columns), most, np.int64)
     for resource, amount in cycle.profile.checked_requests(cycle.item):
-        index = view.columns.resources.get(resource)
-        if not amount or index is None:
-            continue
-        free = np.maximum(capacity[index] - view.used[index], 0)
-        # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
-        is_listed = capacity[index] > 0
-        np.minimum(counts, free // amount, out=counts, where=is_listed)
-    return counts
+        index = columns.resources.get(resource)
+        if amount and index is not None:
+            np.minimum(counts, free[index] // amount, out=counts, where=is_listed[index])
+    return np.maximum(counts, 0)
 
 
 def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:

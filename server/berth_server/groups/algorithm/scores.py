@@ -104,6 +104,8 @@ async def choose_best_region(
 
 
 async def _keep_least_drawbacks(context: PlacementContext, results: list[RegionResult]) -> list[RegionResult]:
+    if len(results) == 1:
+        return results
     drawbacks = [await drawbacks_of(context, outcome) for outcome, _load in results]
     least = min(drawbacks)
     return [result for result, own in zip(results, drawbacks, strict=True) if own == least]

@@ -18,7 +18,7 @@ from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome
-from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.groups.model.tree import Leaf, Tree, leaves, pending_members
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -149,11 +149,15 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
 async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, PreFilterRejection]:
     """Return why members are refused on every Node, by their UIDs. It is empty if the tree can start without them."""
     refused: dict[str, PreFilterRejection] = {}
-    for leaf in leaves(tree):
-        for item in leaf.pending:
-            await pause()
-            if refusal := find_refusal(reader, item, profile):
-                refused[item.uid] = refusal
+    passed_spec = None
+    for item in pending_members(tree):
+        if item.spec is passed_spec:
+            continue
+        await pause()
+        if refusal := find_refusal(reader, item, profile):
+            refused[item.uid] = refusal
+        elif not item.has_claims:
+            passed_spec = item.spec  # see `PreFilterCheck`
     return {} if _can_start_without(tree, refused) else refused
 
 

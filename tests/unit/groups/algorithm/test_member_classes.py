@@ -11,7 +11,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.extension_points import NO_ROW
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.evaluators import count_fitting_members
+from berth_server.groups.algorithm.evaluators import fill_rows
 from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.objects.candidate import Candidate
@@ -134,7 +134,7 @@ def test_room(capacity: int, used: int, want: int) -> None:
         state.put_item(item(f"x{number}", on="p1"))
     them = alike(context(state), members(*[{}] * 40))
     assert them is not None
-    assert count_fitting_members(them, np.array([0])).tolist() == [want]
+    assert fill_rows(them, np.array([0]))[0].tolist() == [want]
     assert state.view(item("z")).used.tolist() == [[used, 0]]
 
 
@@ -144,7 +144,7 @@ def test_a_large_request_does_not_wrap() -> None:
     state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
     them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 2000))
     assert them is not None
-    assert count_fitting_members(them, np.array([0])).tolist() == [5]
+    assert fill_rows(them, np.array([0]))[0].tolist() == [5]
 
 
 async def test_many_on_few() -> None:

@@ -14,7 +14,7 @@ from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.evaluators import count_fitting_members
+from berth_server.groups.algorithm.evaluators import fill_rows
 from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.kinds.pod.model.features import required_features
@@ -130,7 +130,7 @@ def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
     members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
     shapes = MemberClasses(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
     assert all(map(shapes.add, members))
-    assert count_fitting_members(shapes, slice(None)).tolist() == [2, 1]
+    assert fill_rows(shapes, slice(None))[0].tolist() == [2, 1]
     with pytest.raises(IncomparableError):
         shapes.distinct[0].sort_keys.of_rows(np.arange(2))
 

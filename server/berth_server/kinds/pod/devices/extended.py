@@ -88,6 +88,8 @@ def nodes_lacking_resource(view: View, resource: str) -> Mask:
 def backing_classes(item: Item, view: View) -> dict[str, Class]:
     """Return the backing class of each extended resource that the Pod requests and that some Node lacks."""
     index = view.index(DeviceIndex)
+    if not index.classes:
+        return {}
     resources = {request.resource for request in needs_of(item).extended}
     classes = {}
     for resource in sorted(resources):

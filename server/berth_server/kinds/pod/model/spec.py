@@ -133,6 +133,11 @@ class PodNeeds:
         return (*terms, *(NewClaim(template) for _, template in self.claim_templates))
 
     @property
+    def has_claims(self) -> bool:
+        """Whether the Pod has any PersistentVolumeClaim or ResourceClaim."""
+        return bool(self.claims or self.resource_claims)
+
+    @property
     def claim_names(self) -> list[str]:
         """The `Kind/name` of the Pod's PersistentVolumeClaims, and of the ResourceClaims that its spec names.
 
