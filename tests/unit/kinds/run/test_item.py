@@ -131,6 +131,15 @@ def test_a_finished_run_keeps_none_of_its_output(phase):
     assert assigned_at(found) == NOW - 7 * SECOND
 
 
+@pytest.mark.parametrize("between", ["", "x" * 4000, "é" * 2000, "€" * 1300], ids=["short", "ASCII", "two bytes", "three"])
+def test_a_finished_run_keeps_the_start_and_the_end_of_its_message(between):
+    found = item_from(run(phase="Failed", status={"message": f"Traceback{between}KeyError: 'id'"}))
+    assert found.message.startswith("Traceback")
+    assert found.message.endswith("KeyError: 'id'")
+    assert ("..." in found.message) == bool(between)
+    assert len(found.message.encode()) <= 256
+
+
 def waiting(*conditions: Json, attempt: int = 2, phase: str = "Pending") -> Json:
     """Build a Run that was tried before."""
     return run(phase=phase, status={"attempt": attempt, "conditions": list(conditions)})
