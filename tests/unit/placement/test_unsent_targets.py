@@ -1,11 +1,19 @@
 """No Run is bound on the strength of a reservation whose bind has not been sent."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
 from berth_server.api.errors import KEPT, PlacementError
-from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest, ScoreRequest, WaitRequest
+from berth_server.api.requests import (
+    BindGroupRequest,
+    BindRequest,
+    GroupRef,
+    ReserveGroupRequest,
+    ScoreRequest,
+    WaitRequest,
+)
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from berth_server.inspection.replay.dump import _list_queue
@@ -210,6 +218,43 @@ async def test_workers_keep_no_slot_from_a_holder_that_waits_for_one_before_it_b
         await harness.drive()
     assert (call.done() and bool(call.result().reservations), harness.placements()) == (want, {})
     call.cancel()
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Runs", "a gang"])
+@pytest.mark.parametrize("call", ["plan", "reserve"])
+@pytest.mark.parametrize(
+    ("owner", "want"), [("me", True), ("you", False)], ids=["the cache's holder", "another caller"]
+)
+async def test_workers_yield_only_the_slot_that_their_targets_holder_asks_for(owner, want, call, is_gang):
+    pods = runtime_pod(capacity={"runs": 3}), runtime_pod("p2", capacity={"runs": 9})
+    harness = await stage(*pods, CACHE, run("index", labels={"berth.dev/placed-by": owner}, **NEEDS_CACHE))
+    cache = await harness.reserve("cache", "p1", owner="me", hold=300)
+    worker = member_run if is_gang else run
+    for each in [pod_group("g", 1), worker("w1", **NEEDS_CACHE), worker("w2", **NEEDS_CACHE)]:
+        harness.put(each)
+    harness.pump()
+    await harness.drive()
+
+    with suppress(PlacementError):
+        await (harness.plan("index", owner=owner) if call == "plan" else harness.reserve("index", "p1", owner=owner))
+    assert len(harness.reservations) == (2 if want else 1)
+
+    harness.put(run("later", labels={"berth.dev/placed-by": "other"}))
+    harness.pump()
+    await harness.drive()
+    with pytest.raises(PlacementError):
+        await harness.reserve("later", "p1", owner="other")
+    await harness.bind(cache.id, owner="me")
+    await harness.drive()
+    assert len(harness.placements()) == (2 if want else 3)
+
+
+async def test_a_holder_may_bind_another_run_to_the_slot_of_its_targets_worker():
+    harness, _cache = await worker_awaits_cache(False, run("index", labels={"berth.dev/placed-by": "me"}))
+    harness.put(runtime_pod("p2", capacity={"runs": 9}))  # so that two slots are within the caller's limit
+    harness.pump()
+    await harness.service.bind(BindRequest((harness.run("index"), harness.pod("p1")), "me"))
+    assert set(harness.placements()) == {"ns/index"}
 
 
 async def test_the_slot_stays_kept_between_the_targets_bind_and_the_workers_attempt():

@@ -5,13 +5,14 @@ so its reservation ends. Without a kept place, a later Run would take the only s
 
 The worker backs off, and each retry renews its kept place. It is tried at once when the target's reservation ends.
 
-A controller may wait in line for a second slot before it binds the cache. A retry then frees the worker's place, or the
-two could wait for each other.
+A controller may need a second slot before it binds the cache, and the two must not wait for each other. So the worker
+gives up its place when that controller asks for it, and at each retry while the controller waits in line.
 """
 
 from collections.abc import Sequence
 
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.context.parts import ContextParts
@@ -59,12 +60,35 @@ class AwaitedTargets:
         turns = self._context.reader.waiters.with_open_call.values()
         return any((turn.owner, item.pool) in holders for turn in turns for item in turn.items)
 
+    def yield_to(self, owner: str, item: Item, candidate_name: str = "") -> bool:
+        """Free the places that await this owner's reservations, in the item's pool or on one of its candidates.
+
+        Return whether there are any. Their Runs are tried again at once, and keep what the owner has left.
+        """
+        context = self._context
+        targets = filter(None, map(context.reservations.get, self._waiters))
+        own = [each for each in targets if each.owner == owner and each.item.pool == item.pool]
+        in_the_way = [each for each in own if candidate_name in ("", each.candidate.name)]
+        if not in_the_way or context.reservations.of_item(item.uid):  # a renewal needs no further slot
+            return False
+        for target in in_the_way:
+            for entry_uid, waiter in self._waiters[target.id].items():
+                self._wake(entry_uid)
+                self._free_places(waiter)
+        return True
+
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """End the backoff of those that await this reservation. If no target will come, free their places too."""
         context = self._context
         for entry_uid, waiter in self._waiters.pop(reservation.id, {}).items():
-            context.queue.activate(entry_uid, context.reader.clock.monotonic(), reset=True)
+            self._wake(entry_uid)
             if end is not End.HANDED_OVER and not any(map(context.reservations.get, waiter.target_ids)):
-                for place in waiter.places:
-                    context.state.remove_related(place)
-                context.ingest.flush_events()
+                self._free_places(waiter)
+
+    def _wake(self, entry_uid: str) -> None:
+        self._context.queue.activate(entry_uid, self._context.reader.clock.monotonic(), reset=True)
+
+    def _free_places(self, waiter: _Waiter) -> None:
+        for place in waiter.places:
+            self._context.state.remove_related(place)
+        self._context.ingest.flush_events()

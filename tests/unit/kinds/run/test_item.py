@@ -131,7 +131,9 @@ def test_a_finished_run_keeps_none_of_its_output(phase):
     assert assigned_at(found) == NOW - 7 * SECOND
 
 
-@pytest.mark.parametrize("between", ["", "x" * 4000, "é" * 2000, "€" * 1300], ids=["short", "ASCII", "two bytes", "three"])
+@pytest.mark.parametrize(
+    "between", ["", "x" * 4000, "é" * 2000, "€" * 1300], ids=["short", "ASCII", "two bytes", "three"]
+)
 def test_a_finished_run_keeps_the_start_and_the_end_of_its_message(between):
     found = item_from(run(phase="Failed", status={"message": f"Traceback{between}KeyError: 'id'"}))
     assert found.message.startswith("Traceback")
