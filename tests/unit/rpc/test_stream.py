@@ -21,7 +21,8 @@ from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.stream.driver_stream import MAX_CALLS, MAX_REFUSED, RATE_SHARE
-from testkit.fakes.clock import FakeClock
+from testkit.cluster.berth import until
+from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.log import NullLog
 from testkit.fakes.placement_service import make_reservation
 from testkit.fakes.reviewer import FakeReviewer, access_control
@@ -157,6 +158,25 @@ async def test_nothing_more_is_read_while_too_much_is_in_progress(rig: Rig, stre
     rig.service.gate.set()
     answers = await read(stream, MAX_CALLS + more)
     assert {each.id for each in answers} == set(range(MAX_CALLS + more))
+
+
+@pytest.mark.parametrize("room", [1, 6])
+async def test_the_plans_of_a_message_stay_in_order_beside_many_slow_calls(rig: Rig, stream: Any, room: int) -> None:
+    slow_calls = MAX_CALLS - room
+    slow = rig.service.gate = asyncio.Event()
+    for number in range(slow_calls):
+        await stream.write(pb.DriveRequest(calls=[plan(number, f"slow{number}")]))
+    await until(lambda: len(rig.service.asked) == slow_calls, "the slow calls have begun")
+
+    rig.service.gate = asyncio.Event()
+    await stream.write(pb.DriveRequest(calls=[plan(MAX_CALLS + number, f"r{number}") for number in range(9)]))
+    await until(lambda: len(rig.service.asked) > slow_calls, "the first plan has begun")
+    slow.set()
+    await read(stream, slow_calls)
+    await rest()
+    assert len(rig.service.asked) == slow_calls + 1
+    rig.service.gate.set()
+    assert [each.id - MAX_CALLS for each in await read(stream, 9)] == list(range(9))
 
 
 async def test_a_message_with_too_many_calls_asks_nothing(rig: Rig, stream: Any) -> None:
