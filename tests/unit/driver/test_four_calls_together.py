@@ -96,6 +96,18 @@ async def test_a_right_in_one_namespace_is_not_taken_for_the_next(missing):
     assert not harness.reservations
 
 
+async def test_nothing_is_reserved_after_a_filter_that_has_failed(monkeypatch):
+    async def give_way(_request):
+        raise PlacementError(Reason.RESERVATION_CONFLICT, "another Run goes first")
+
+    harness = await Harness(runtime_pod(), run("r")).start()
+    monkeypatch.setattr(harness.service, "filter", give_way)
+    async with driver_of(harness) as driver:
+        await driver.step(wait=0)
+        await driver.wait_for_attempts()
+    assert set(counted_calls(harness)) == {("Filter", "ABORTED"), ("Score", "OK"), ("Done", "OK")}
+
+
 @pytest.mark.parametrize("verb", ["filter", "score", "reserve"])
 @pytest.mark.parametrize("reason", [Reason.OVER_LIMIT, Reason.RESERVATION_CONFLICT])
 async def test_a_call_that_fails_once_costs_no_run_its_place(verb, reason, monkeypatch):

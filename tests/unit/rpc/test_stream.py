@@ -257,6 +257,19 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
     assert sum(slept) == pytest.approx((tokens - BURST) / CALLS_PER_SECOND, rel=0.02)
 
 
+async def test_a_series_takes_no_right_in_one_namespace_for_the_next() -> None:
+    """Only calls with equal timeouts share their checks, so this test builds the message itself."""
+    granted = {("me", Right("create", "reservations", "default")), ("me", Right("list", "candidates"))}
+    access = access_control(FakeReviewer({"me": User("me")}, granted), FakeClock(), NullLog())
+    calls = [plan(number, f"r{number}") for number in range(3)]
+    calls[1].plan.item.run.namespace = "other"
+    async with serving(ANY_PORT, access=access) as rig:
+        stream: Any = rig.queue.Drive(metadata=(("authorization", "Bearer me"),))
+        await stream.write(pb.DriveRequest(calls=calls))
+        assert [each.failure.reason for each in await read(stream, 3)] == ["", "PERMISSION_DENIED", ""]
+        stream.cancel()
+
+
 async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any) -> None:
     """Draining ends a Drive stream with UNAVAILABLE, like any other stream."""
     await stream.write(pb.DriveRequest(calls=[plan(1)]))
