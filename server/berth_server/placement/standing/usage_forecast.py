@@ -28,6 +28,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.state.cluster import ClusterState
+from berth_server.state.events import AVAILABLE
 from berth_server.state.pool import Columns, Int64s
 from berth_server.state.trial import Trial
 from berth_server.state.view import View
@@ -69,6 +70,13 @@ class _Ends(Frozen):
             self.times[ends],
             self.ends_by_itself[ends],
         )
+
+    def has_function_on_every_pod(self) -> bool:
+        """Whether each available candidate has a function that does not end by itself."""
+        if not self.items or not self.items[0].pool.is_of_runs:
+            return False
+        available = np.flatnonzero(self.columns.availability == AVAILABLE)
+        return bool(np.isin(available, self.rows[~self.ends_by_itself]).all())
 
     def fractions_freed(self) -> NDArray[np.float64]:
         """Return for each item the fraction of its candidate that it frees, together with the items before it there."""
@@ -121,9 +129,20 @@ class UsageForecast:
                 self._pools[key] = await self._read_pool(self._state.pools[key].columns(), now, pause)
                 self._departed = ended_users_of_devices(self._state) or None
 
-    def with_lasting_services(self) -> "UsageForecast":
-        """Return a forecast in which functions and the Pods of services, such as those of a Deployment, never end."""
-        return self._changed(lambda ends: ends.only(ends.ends_by_itself))
+    def with_lasting_services(self, waits_since: int) -> "UsageForecast":
+        """Return a forecast in which functions and the Pods of services, such as those of a Deployment, never end.
+
+        But if every Runtime Pod has a function, those that came after `waits_since` do end. Otherwise a stream of
+        functions, which their owners end, would overtake the waiting Run for ever.
+        """
+
+        def without_lasting(ends: _Ends) -> _Ends:
+            if not ends.has_function_on_every_pod():
+                return ends.only(ends.ends_by_itself)
+            has_overtaken = np.array([item.arrival > waits_since for item in ends.items], bool)
+            return ends.only(ends.ends_by_itself | has_overtaken)
+
+        return self._changed(without_lasting)
 
     def with_lasting(self, uids: Container[str]) -> "UsageForecast":
         """Return a forecast in which the items with these UIDs never end."""
