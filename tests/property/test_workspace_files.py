@@ -44,7 +44,7 @@ DEFECTS = {
     "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 36),
     "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 1483),
     "an unmarked stay": (first_use.needs_mark_to_stay, "return is_undecided and", "return False and", 3371),
-    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 35),
+    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 520),
 }
 
 
