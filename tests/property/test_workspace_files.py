@@ -35,7 +35,7 @@ DEFECTS = {
     "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 208),
     "unwatched": (first_use.is_unused, "return is_watched or", "return True or", 4),
     "another Run's move": (first_use._may_move_again, "workspace.first_run == run.uid and ", "", 25),
-    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 116),
+    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 592),
     "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 102),
     "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 36),
     "another controller": (first_use._looks_untouched, "else _is_alone(run)", "else True", 137),
