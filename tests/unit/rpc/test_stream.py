@@ -258,7 +258,6 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 async def test_a_series_takes_no_right_in_one_namespace_for_the_next() -> None:
-    """Only calls with equal timeouts share their checks, so this test builds the message itself."""
     granted = {("me", Right("create", "reservations", "default")), ("me", Right("list", "candidates"))}
     access = access_control(FakeReviewer({"me": User("me")}, granted), FakeClock(), NullLog())
     calls = [plan(number, f"r{number}") for number in range(3)]
