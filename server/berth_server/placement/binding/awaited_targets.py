@@ -11,7 +11,6 @@ gives up its place when that controller asks for it, and at each retry while the
 
 from collections.abc import Sequence
 
-from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.binding.retries import KEEP_SECONDS
@@ -21,21 +20,13 @@ from berth_server.state.kept_places import KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
 
-class _Waiter(Frozen):
-    """A Run or a gang that awaits its target."""
-
-    places: list[RelatedKey]
-    target_ids: list[str]
-    """The IDs of the reservations that may be its target."""
-
-
 class AwaitedTargets:
     """Call `reservation_ended` for every reservation."""
 
     def __init__(self, context: ContextParts) -> None:
         self._context = context
-        self._waiters: dict[str, dict[str, _Waiter]] = {}
-        """By the ID of the target's reservation, and then by the UID of the waiter's entry."""
+        self._waiters: dict[str, dict[str, list[RelatedKey]]] = {}
+        """The kept places, by the ID of a reservation that may be their target, and then by the UID of their entry."""
 
     def keep_places(self, hold: Sequence[Reservation], entry_uid: str) -> None:
         """Keep the places of reservations that have just ended, because their targets are not bound yet."""
@@ -49,10 +40,8 @@ class AwaitedTargets:
                 self._context.ingest.put_own(place, KEEP_SECONDS)
         self._context.ingest.flush_events()
 
-        target_ids = [target.id for target in targets]
-        waiter = _Waiter([place.key for place in places], target_ids)
-        for target_id in target_ids:
-            self._waiters.setdefault(target_id, {})[entry_uid] = waiter
+        for target in targets:
+            self._waiters.setdefault(target.id, {})[entry_uid] = [place.key for place in places]
 
     def _is_a_holder_in_line(self, targets: Sequence[Reservation]) -> bool:
         """Whether a caller that holds one of these reservations waits for more of the same pool."""
@@ -72,23 +61,25 @@ class AwaitedTargets:
         if not in_the_way or context.reservations.of_item(item.uid):  # a renewal needs no further slot
             return False
         for target in in_the_way:
-            for entry_uid, waiter in self._waiters[target.id].items():
+            for entry_uid, places in self._waiters[target.id].items():
                 self._wake(entry_uid)
-                self._free_places(waiter)
+                self._free_places(places)
         return True
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
-        """End the backoff of those that await this reservation. If no target will come, free their places too."""
-        context = self._context
-        for entry_uid, waiter in self._waiters.pop(reservation.id, {}).items():
+        """End the backoff of those that await this reservation.
+
+        Unless it is bound, free their places too. They keep those again at once if they have another target.
+        """
+        for entry_uid, places in self._waiters.pop(reservation.id, {}).items():
             self._wake(entry_uid)
-            if end is not End.HANDED_OVER and not any(map(context.reservations.get, waiter.target_ids)):
-                self._free_places(waiter)
+            if end is not End.HANDED_OVER:
+                self._free_places(places)
 
     def _wake(self, entry_uid: str) -> None:
         self._context.queue.activate(entry_uid, self._context.reader.clock.monotonic(), reset=True)
 
-    def _free_places(self, waiter: _Waiter) -> None:
-        for place in waiter.places:
+    def _free_places(self, places: Sequence[RelatedKey]) -> None:
+        for place in places:
             self._context.state.remove_related(place)
         self._context.ingest.flush_events()
