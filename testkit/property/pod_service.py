@@ -4,6 +4,7 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
+from types import SimpleNamespace
 
 from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
@@ -34,6 +35,7 @@ class PodService:
 
     filter = PlacementService.filter
     score = PlacementService.score
+    attempts = SimpleNamespace(includes=lambda _uid: False)  # it has no driver
 
     def __init__(self, config: Config | None = None) -> None:
         clock = FakeClock()
