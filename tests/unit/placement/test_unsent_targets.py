@@ -249,6 +249,41 @@ async def test_workers_yield_only_the_slot_that_their_targets_holder_asks_for(ow
     assert len(harness.placements()) == (2 if want else 3)
 
 
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Run", "a gang"])
+@pytest.mark.parametrize("waits_in_line", [False, True], ids=["plans", "waits in line"])
+@pytest.mark.parametrize("has_ended", [False, True], ids=["lasts", "has ended"])
+async def test_an_unrelated_reservation_on_the_pod_costs_a_worker_no_slot(has_ended, waits_in_line, is_gang):
+    by_you = {"berth.dev/placed-by": "you"}
+    pods = runtime_pod(capacity={"runs": 3}), runtime_pod("p2", capacity={"runs": 9})
+    harness = await stage(*pods, CACHE, run("other", labels=by_you))
+    cache = await harness.reserve("cache", "p1", owner="me", hold=300)
+    await harness.reserve("other", "p1", owner="you", hold=300)
+    for each in [pod_group("g", 1), (member_run if is_gang else run)("worker", **NEEDS_CACHE)]:
+        harness.put(each)
+    harness.pump()
+    await harness.drive()
+
+    if has_ended:
+        await harness.delete("Run", "other")
+    calls = []
+    for name in ("x", "y"):
+        harness.put(run(name, labels=by_you, **NEEDS_CACHE))
+        harness.pump()
+        request = WaitRequest(harness.run(name), "you", 600)
+        call = harness.service.wait_for_reservation(request) if waits_in_line else harness.plan(name, owner="you")
+        calls.append(asyncio.create_task(call))
+        await harness.rest()
+    for _ in range(12):
+        await harness.advance(1)
+        await harness.drive()
+
+    await harness.bind(cache.id, owner="me")
+    await harness.drive()
+    assert set(harness.placements()) == {"ns/cache", "ns/worker"}
+    for call in calls:
+        call.cancel()
+
+
 async def test_a_holder_may_bind_another_run_to_the_slot_of_its_targets_worker():
     harness, _cache = await worker_awaits_cache(False, run("index", labels={"berth.dev/placed-by": "me"}))
     harness.put(runtime_pod("p2", capacity={"runs": 9}))  # so that two slots are within the caller's limit

@@ -15,7 +15,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.validity import unsent_of_others
+from berth_server.placement.cycle.validity import unsent_targets
 from berth_server.state.kept_places import KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
@@ -26,12 +26,12 @@ class AwaitedTargets:
     def __init__(self, context: ContextParts) -> None:
         self._context = context
         self._waiters: dict[str, dict[str, list[RelatedKey]]] = {}
-        """The kept places, by the ID of a reservation that may be their target, and then by the UID of their entry."""
+        """The kept places, by the ID of their target's reservation, and then by the UID of their entry."""
 
     def keep_places(self, hold: Sequence[Reservation], entry_uid: str) -> None:
         """Keep the places of reservations that have just ended, because their targets are not bound yet."""
         places = [KeptPlace(reservation.candidate.name).related(reservation.item) for reservation in hold]
-        targets = unsent_of_others(self._context.reservations, hold)
+        targets = unsent_targets(self._context.reader, self._context.reservations, hold)
         must_yield = self._is_a_holder_in_line(targets)
         for place in places:
             if must_yield:

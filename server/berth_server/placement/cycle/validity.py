@@ -24,10 +24,12 @@ from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
+from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.item import Item
+from berth_server.objects.selectors import Selector
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
 from berth_server.placement.cycle.result_builders import plugin_and_reason, rejection_at
@@ -103,7 +105,7 @@ def find_unsent_target(
     dependent = [member for member in hold if not is_independent(member.item)]
     if not dependent:
         return None
-    unsent = unsent_of_others(reservations, dependent)
+    unsent = unsent_targets(reader, reservations, dependent)
     if only_lasting:
         recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
         unsent = [other for other in unsent if not other.attempt_id or other.created_at <= recently]
@@ -118,18 +120,24 @@ def find_unsent_target(
     return None
 
 
-def unsent_of_others(reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
-    """Return the unsent reservations of others on the hold's Runtime Pods, where alone its targets can be."""
+def unsent_targets(reader: Reader, reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
+    """Return the unsent reservations of others that a Run of the hold requires, and that are on its Runtime Pod."""
     first = hold[0]
-    candidate_uids = {member.candidate.uid for member in hold}
-    unsent = []
+    terms_on: dict[str, set[Selector]] = {}
+    for member in hold:
+        terms_on.setdefault(member.candidate.uid, set()).update(parsed(member.item).required_affinity)
+
+    targets = []
     for other in reservations:
-        if other.candidate.uid not in candidate_uids or not other.state.is_unsent:
+        if other.candidate.uid not in terms_on or not other.state.is_unsent:
             continue
         is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
-        if other.hold_id != first.hold_id and not is_of_same_caller:
-            unsent.append(other)
-    return unsent
+        if other.hold_id == first.hold_id or is_of_same_caller:
+            continue
+        labels = reader.state.items.get(other.item.uid, other.item).labels
+        if any(term.matches(labels) for term in terms_on[other.candidate.uid]):
+            targets.append(other)
+    return targets
 
 
 def _resolve_conflict(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
