@@ -340,6 +340,7 @@ async def test_what_passes_untouched(stage):
     await stage.terminal.output(f"kubectl -n {DATA} delete pod {first} --wait=false")
     assert not await stage.marked()
 
+    assert await state_in_doctor(stage, "default") == "ok"  # as another release of Berth sees this guard
     states = [await state_in_doctor(stage)]
     for replica in stage.replicas:
         replica.kill()
@@ -348,9 +349,10 @@ async def test_what_passes_untouched(stage):
     await stage.evict(second)
 
 
-async def state_in_doctor(stage):
+async def state_in_doctor(stage, lease_namespace=NAMESPACE):
     stage.cluster.tokens["server"] = account_token(stage.cluster, "berth")
-    settings = Settings(kubeconfig=str(stage.cluster.kubeconfig("server")), lease_namespace=NAMESPACE)
+    user = "server" if lease_namespace == NAMESPACE else "admin"
+    settings = Settings(kubeconfig=str(stage.cluster.kubeconfig(user)), lease_namespace=lease_namespace)
     (finding,) = [finding async for finding in examine(settings, Config()) if finding.check == "guard"]
     return finding.state.value
 
