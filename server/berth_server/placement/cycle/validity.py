@@ -24,12 +24,10 @@ from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
-from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.eligibility import Ineligible
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import Selector
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
 from berth_server.placement.cycle.result_builders import plugin_and_reason, rejection_at
@@ -123,19 +121,20 @@ def find_unsent_target(
 def unsent_targets(reader: Reader, reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
     """Return the unsent reservations of others that a Run of the hold requires, and that are on its Runtime Pod."""
     first = hold[0]
-    terms_on: dict[str, set[Selector]] = {}
+    requires = reader.kind(first.item).eligibility.requires
+    members_on: dict[str, list[Item]] = {}
     for member in hold:
-        terms_on.setdefault(member.candidate.uid, set()).update(parsed(member.item).required_affinity)
+        members_on.setdefault(member.candidate.uid, []).append(member.item)
 
     targets = []
     for other in reservations:
-        if other.candidate.uid not in terms_on or not other.state.is_unsent:
+        if other.candidate.uid not in members_on or not other.state.is_unsent:
             continue
         is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
         if other.hold_id == first.hold_id or is_of_same_caller:
             continue
-        labels = reader.state.items.get(other.item.uid, other.item).labels
-        if any(term.matches(labels) for term in terms_on[other.candidate.uid]):
+        target = reader.state.items.get(other.item.uid, other.item)  # its labels may have changed
+        if any(requires(member, target) for member in members_on[other.candidate.uid]):
             targets.append(other)
     return targets
 
