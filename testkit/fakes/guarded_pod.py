@@ -109,6 +109,7 @@ class World:
         conditions = [{"type": "InUse", "status": str(unused_for is None)}]
         status = {"phase": "Bound", "boundPod": NAME, "lastUsedTime": last_use, "conditions": conditions, **status}
         metadata = {"namespace": "data", "name": "w", "uid": "w", "ownerReferences": [{"kind": owner}]}
+        metadata["creationTimestamp"] = last_use
         self.view.apply(msgspec.convert({"metadata": metadata, "status": status}, GuardedWorkspace))
 
     async def post(self, body, path="/secret", headers=None):

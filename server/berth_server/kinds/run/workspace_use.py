@@ -11,6 +11,15 @@ PLACED: Final = "berth.dev/Placed"
 _PAUSE_BETWEEN_RUNS: Final = 60 * SECOND
 
 
+def has_no_earlier_use(created: int, idle_since: int | None) -> bool:
+    """Whether `lastUsedTime` proves that no Run has ended in the workspace, even to a Berth that has just started.
+
+    kruntimes sets it at the binding, and again after each use. So a slow binding looks like a use. The timestamps have
+    whole seconds.
+    """
+    return idle_since is None or idle_since <= created + SECOND
+
+
 def in_use_until(conditions: Iterable[Mapping[str, Any]] | None, last_used_time: str | None) -> int | None:
     """Return until when a further Run is expected in a workspace, or None if kruntimes does not report its use.
 

@@ -12,7 +12,7 @@ from berth_server.state.pauses import Pauses
 from testkit import builders as b
 from testkit.harness import Harness, new_metrics
 from testkit.kruntimes import manifests
-from testkit.kruntimes.virtual import virtual_cluster
+from testkit.kruntimes.virtual import start_berth, virtual_cluster
 from testkit.kruntimes.virtual_guard import VirtualGuard, as_replica
 
 METRICS = new_metrics()
@@ -88,6 +88,34 @@ async def test_a_first_step_does_not_keep_the_only_pod_from_being_replaced():
 
         assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
         assert [start.pod for start in kruntimes.journal.starts] == [OLD, OLD, NEW, NEW]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("restarts_at", [None, 1, 20, 78], ids=["never", "at once", "while it waits", "late"])
+@pytest.mark.parametrize("seconds_to_bind", [0, 3, 15])
+async def test_a_first_step_survives_its_leaving_pod_and_a_restart_of_berth(seconds_to_bind, restarts_at):
+    """After a slow binding, a restarted Berth cannot tell that the workspace of `test` has no files."""
+    async with virtual_cluster() as cluster:
+        kruntimes = cluster.kruntimes
+        guard = VirtualGuard(cluster)
+        jobs = {"build": manifests.job(5, 5), "test": manifests.job(5, 5, needs=["build"])}
+        await kruntimes.create(manifests.workflow_run("ci", **jobs))
+        await cluster.run_for(seconds_to_bind)
+        cluster.berth.put(as_replica(b.runtime_pod(OLD, capacity={"runs": 4})))
+        await cluster.run_for(2)
+        await guard.release(OLD)
+
+        for second in range(100):
+            if second == restarts_at:
+                cluster.berth.kill()
+                cluster.berth = await start_berth(cluster.berth.clock, cluster.berth.store)
+            await cluster.run_for(1)
+            await guard.step()
+            if not kruntimes.runtimeds and second > 80:
+                cluster.berth.put(as_replica(b.runtime_pod(NEW)))
+
+        assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+        assert not kruntimes.journal.missed_files
 
 
 async def history(seed, annotations):
