@@ -155,7 +155,8 @@ class ClusterRules:
         """A Pod is unready until its Run is rescued, while its runtimed retries the claim. ONE: no second claim."""
         world = self.world
         world.heal()
-        pods = world.replica.candidates()
+        living = set(map(uid_of, self.candidates()))  # the view may be behind
+        pods = {seat: pod for seat, pod in world.replica.candidates().items() if uid_of(pod) in living}
         scheduled = [each for each in self.items() if each["status"]["phase"] == "Scheduled"]
         for item in picked((each for each in scheduled if world.kind.assigned(each) in pods), pick):
             pod = pods[world.kind.assigned(item)]

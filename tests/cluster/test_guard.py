@@ -398,7 +398,8 @@ async def test_the_rights_reach_only_runtime_pods(stage):
             with pytest.raises(KubeError, match="ValidatingAdmissionPolicy 'berth-guard'"):
                 await api.send("DELETE", path_of("Pod", "default", name))
 
-        other_image = {"spec": {"containers": [{"name": "runtimed", "image": "other"}]}}
+        containers = (await stage.pool.api.get("Pod", DATA, min(stage.pool.pods)))["spec"]["containers"]
+        other_image = {"spec": {"containers": [each | {"image": "other"} for each in containers]}}
         with pytest.raises(KubeError, match="only the metadata"):
             await api.patch("Pod", DATA, min(stage.pool.pods), other_image, status=False)
         with pytest.raises(KubeError, match="cannot patch"):

@@ -36,8 +36,8 @@ def test_only_the_start_of_scheduling_on_shared_nodes_is_refused(helm, tmp_path)
     with pytest.raises(RefusedError, match="acceptSharedNodes"):
         helm("upgrade", CHART, "--set=kinds.pod.mode=schedule")
 
-    helm("upgrade", tmp_path / "charts/berth", "--set=kinds.pod.mode=schedule")
-    for way in ("--reuse-values", "--reset-then-reuse-values"):
+    helm("upgrade", tmp_path / "charts/berth", "--set=kinds.pod.mode=schedule,acceptSharedNodes=true")
+    for way in ("--set=kinds.pod.mode=schedule", "--reuse-values", "--reset-then-reuse-values"):
         assert helm("upgrade", CHART, way)["kinds"]["pod"]["mode"] == "schedule"
 
 

@@ -6,7 +6,7 @@ Neither doctor and no alert finds fault with it.
 import re
 import subprocess
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -17,6 +17,7 @@ from testkit.chart.alerts import continued, judged, scrape
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.chart.setups import FILES, PAGE
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
+from testkit.cluster.guard import guarding
 from testkit.cluster.processes import CRDS
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
 from testkit.files import markdown
@@ -40,7 +41,8 @@ def installed(chart, cluster, name, folder):
     flags = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
     metrics = f"127.0.0.1:{free_port()}"
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", metrics)
-    with process(*flags, *ports, *PATIENT_LEASE) as server:
+    guard = guarding(cluster, rendered, folder) if rendered.all("StatefulSet") else nullcontext()
+    with guard, process(*flags, *ports, *PATIENT_LEASE) as server:
         variables = environment() | {
             "BERTH_SERVER": server.until_serving(),
             "BERTH_CA_FILE": str(folder / "ca.crt"),

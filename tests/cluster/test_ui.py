@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-from dataclasses import replace
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import pytest
@@ -58,7 +57,7 @@ async def test_a_tenant_sees_its_namespace_over_tls_and_learns_what_is_hidden(sh
         await add_pod(api, own, "full-pod", {"runs": 0})
         await api.create(run_manifest(own, "mine"))
         await api.create(run_manifest(other, "theirs"))
-        granted = [replace(right, namespace=own) for right in (rights.READ, rights.ITEMS, rights.CANDIDATES)]
+        granted = [right.within(own) for right in (rights.READ, rights.ITEMS, rights.CANDIDATES)]
         token.write_text(await token_of(api, await add_account(api, own, "tenant", granted), "berth"))
     says = {
         "/": "If you have rights in one namespace",

@@ -144,9 +144,9 @@ async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
 async def test_a_deeply_nested_run(shared_cluster: Cluster) -> None:
     """One tenant's Run is read at any depth and blocks no other Run, from a watch and from the initial list."""
     async with watching(shared_cluster) as (here, berth):
-        raw = run_manifest(here.namespace, "deep", runtime="none", source={})
+        raw = run_manifest(here.namespace, "deep", runtime="none", env=[{"name": "A", "valueFrom": {}}])
         nested = b'{"inline":' * DEPTH + b"{}" + b"}" * DEPTH
-        body = msgspec.json.encode(raw).replace(b'"source":{}', b'"source":' + nested)
+        body = msgspec.json.encode(raw).replace(b'"valueFrom":{}', b'"valueFrom":' + nested)
         assert nested in body
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
