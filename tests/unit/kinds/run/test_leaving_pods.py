@@ -106,16 +106,18 @@ async def test_a_first_step_survives_its_leaving_pod_and_a_restart_of_berth(seco
         await guard.release(OLD)
 
         for second in range(100):
+            if second == 85:
+                cluster.berth.put(as_replica(b.runtime_pod(NEW)))
             if second == restarts_at:
                 cluster.berth.kill()
                 cluster.berth = await start_berth(cluster.berth.clock, cluster.berth.store)
             await cluster.run_for(1)
             await guard.step()
-            if not kruntimes.runtimeds and second > 80:
-                cluster.berth.put(as_replica(b.runtime_pod(NEW)))
 
         assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
         assert not kruntimes.journal.missed_files
+        if restarts_at is None:  # a long job might not end there before the deadline
+            assert [start.pod for start in kruntimes.journal.starts] == [OLD, OLD, NEW, NEW]
 
 
 async def history(seed, annotations):
