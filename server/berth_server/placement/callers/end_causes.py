@@ -206,8 +206,9 @@ class EndCauses:
             return _Ending(BOUND, root.uid if root else "")
 
         # The earlier leader may have written the cause for this very reservation to the item's status.
-        for end_cause in END_CAUSES.values():
-            if item.message == end_cause.status_message(reservation_id):
+        # A transfer is no such cause, because that leader may have failed before it could record the new reservation.
+        for end, end_cause in END_CAUSES.items():
+            if end is not End.TRANSFERRED and item.message == end_cause.status_message(reservation_id):
                 return _Ending(end_cause)
         if not item.assigned and not is_waiting(item):
             return _Ending(END_CAUSES[End.ITEM_CHANGED])  # it is terminating, or has ended

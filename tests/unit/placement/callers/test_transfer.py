@@ -57,6 +57,29 @@ async def test_nobody_gets_in_between(priority, crash):
     assert (node_of(h, "real"), node_of(h, "rival"), h.nominated("mine")) == ("n1", "", "")
 
 
+@pytest.mark.parametrize("lost_write", ["mine", "real"], ids=["of the stand-in", "of the real Pod"])
+async def test_a_crash_between_the_two_writes_keeps_the_place_or_names_the_new_leader(lost_write):
+    h = await holding(caller := OnePod(), pod_json("real", cpu="2", **MINE))
+    await h.run_for(2)
+    patch_status = h.store.patch_status
+
+    async def lose_one(ref, *rest, **options):
+        if ref.name == lost_write:
+            raise ThrottledError("busy", retry_after=1)
+        return await patch_status(ref, *rest, **options)
+
+    h.store.patch_status = lose_one
+    held = await transfer(h, caller.id)
+    h.kill()
+    h.store.patch_status = patch_status
+    h = await successor(h)
+
+    if lost_write == "mine":
+        assert (await transfer(h, caller.id)).id == held.id
+    else:
+        assert [await cause_of(call) for call in (transfer(h, caller.id), caller.renew(h))] == ["NewLeader"] * 2
+
+
 @pytest.mark.parametrize(
     ("things", "owner", "want"),
     [
