@@ -20,8 +20,11 @@ NAME: Final = "berth-guard"
 
 
 @contextmanager
-def guarding(cluster: Cluster, rendered: Rendered, folder: Path) -> Iterator[list[Process]]:
-    """Yield the replicas of an installed release once they are ready. They listen on loopback."""
+def guarding(cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = "off") -> Iterator[list[Process]]:
+    """Yield the replicas of an installed release once they are ready. They listen on loopback.
+
+    `metrics` is the address of the first replica's metrics.
+    """
     own = folder / "guard"
     own.mkdir()
     for file, data in rendered.named("Secret", NAME)["data"].items():
@@ -35,7 +38,8 @@ def guarding(cluster: Cluster, rendered: Rendered, folder: Path) -> Iterator[lis
     with ExitStack() as stack:
         replicas = []
         for name, port in ports.items():
-            flags = (f"--kubeconfig={source}", f"--listen=127.0.0.1:{port}", "--metrics-listen=off")
+            own_metrics = "off" if replicas else metrics
+            flags = (f"--kubeconfig={source}", f"--listen=127.0.0.1:{port}", f"--metrics-listen={own_metrics}")
             replica = Process([COMMAND, *arguments, *flags], folder / f"{name}.log")
             replica.start()
             stack.callback(replica.kill)

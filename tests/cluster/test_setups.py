@@ -41,8 +41,9 @@ def installed(chart, cluster, name, folder):
     flags = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
     metrics = f"127.0.0.1:{free_port()}"
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", metrics)
-    guard = guarding(cluster, rendered, folder) if rendered.all("StatefulSet") else nullcontext()
-    with guard, process(*flags, *ports, *PATIENT_LEASE) as server:
+    guards_metrics = f"127.0.0.1:{free_port()}"
+    guard = guarding(cluster, rendered, folder, guards_metrics) if rendered.all("StatefulSet") else nullcontext()
+    with guard as guards, process(*flags, *ports, *PATIENT_LEASE) as server:
         variables = environment() | {
             "BERTH_SERVER": server.until_serving(),
             "BERTH_CA_FILE": str(folder / "ca.crt"),
@@ -62,6 +63,8 @@ def installed(chart, cluster, name, folder):
         assert len(run_without_warning(["berth-server", "doctor", *flags], environment()).splitlines()) <= 15
         run_without_warning(["berth", "doctor"], variables)
         second = scrape_at_rest(metrics)
+        if guards:
+            second |= {name: value for name, value in scrape(guards_metrics).items() if name.startswith("berth_guard_")}
     judged(chart, folder, continued(first, second), set(), values, among=NOT_OF_SPEED)
     assert not [line for line in server.said if "forbidden" in line]
 
