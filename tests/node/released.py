@@ -24,7 +24,7 @@ __all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
 BERTH = f"cd ~; PATH=~/venv/bin {OF_THE_CHECKOUT}"
 CHART = f"~/berth-{VERSION}.tgz"
-VALUES = "--set kinds.pod.mode=schedule"
+VALUES = "--set kinds.pod.mode=schedule,acceptSharedNodes=true"
 CONTROLLER_LOG = f"kubectl -n {TEAM} logs controller"
 STATUS = f"kubectl -n {TEAM} get pod -o jsonpath={{.status.conditions}}"
 
