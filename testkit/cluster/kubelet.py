@@ -4,7 +4,7 @@
         await kubelet.add_node("n1", {"cpu": "8"}, labels={"rack": "a"})
         ...  # a bound Pod becomes Running and Ready, and a deleted one disappears after two seconds
 
-It admits every Pod, also one that does not fit. It survives restarts of the API server, and imports nothing from Berth.
+It admits every Pod, also one that does not fit. It survives restarts of the API server, and shares no rule with Berth.
 Start the API server with `gates.admission_flags()`, because nothing here removes the taint of a new Node.
 """
 
@@ -18,7 +18,8 @@ from typing import Any, Final, NamedTuple
 
 import aiohttp
 
-from testkit.cluster.processes import Cluster, unverified
+from testkit.cluster.http_client import http_client
+from testkit.cluster.processes import Cluster
 
 JSON = dict[str, Any]
 CAPACITY: Final = {"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"}
@@ -235,9 +236,8 @@ async def fake_kubelet(
     With `attaches`, a Pod starts only once the attach-detach controller has attached its CSI volumes, and the
     ConfigMaps and Secrets of its `envFrom` exist.
     """
-    async with aiohttp.ClientSession(
-        cluster.url,
-        connector=aiohttp.TCPConnector(ssl=unverified()),
+    async with http_client(
+        base_url=cluster.url,
         headers={"Authorization": f"Bearer {cluster.tokens['admin']}", "User-Agent": "fake-kubelet"},
         timeout=aiohttp.ClientTimeout(total=None),
         read_bufsize=2**21,  # a watch event must fit

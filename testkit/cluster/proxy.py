@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import msgspec
 
+from testkit.cluster.http_client import http_client
 from testkit.cluster.processes import Cluster, unverified
 from testkit.cluster.tcp_proxy import BaseProxy, running_proxy
 
@@ -246,7 +247,7 @@ async def pooling() -> AsyncIterator[Fault]:
         exchange.code = answer.status
         await exchange.reply(answer.status, body, retry_after=answer.headers.get("Retry-After", ""))
 
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ssl=unverified())) as session:
+    async with http_client() as session:
         yield pooled
 
 
