@@ -287,9 +287,10 @@ test-waiting: venv
 test-computing: venv
 	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 3600 $(COMPUTING_TESTS) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
 
+# The longest of these computes for minutes, and CI gives it half a core. The default timeout would take it for hung.
 .PHONY: test-random
 test-random: venv ## A part of each long random test
-	@$(HEAVY_TESTS) -n auto --dist worksteal -p testkit.first_cases tests/machine tests/oracle tests/property
+	@$(HEAVY_TESTS) -n auto --dist worksteal --timeout 900 -p testkit.first_cases tests/machine tests/oracle tests/property
 
 .PHONY: test-four-calls
 test-four-calls: venv ## The quick tests of placement, with a driver that calls Filter, Score and Reserve in place of Plan

@@ -19,6 +19,8 @@ from berth_server.rpc.codec.responses import encoded
 from berth_server.state.pauses import Pauses
 from testkit.builders import RUN_POOL, ago, run, runtime_pod
 from testkit.groups.group_objects import stage
+from testkit.machine.process import span
+from testkit.sampling import sampled
 from testkit.seeds import base_seed
 
 QUERY = ListQuery(kind="Run", page_size=100)
@@ -103,12 +105,11 @@ async def count_starts(harness, **spec):
     return sum(pod not in paused_pods(harness) for pod in pods)
 
 
-@pytest.mark.parametrize(
-    "pools", [pytest.param(25, marks=pytest.mark.costly), pytest.param(1000, marks=pytest.mark.slow)]
-)
+@pytest.mark.costly
+@pytest.mark.parametrize("pools", sampled([range(25), *(range(at, at + 100) for at in range(25, 1025, 100))]), ids=span)
 async def test_the_free_slots_are_those_that_tasks_get(pools):
-    for number in range(pools):
-        seed = f"{base_seed()} {pools} {number}"
+    for number in pools:
+        seed = f"{base_seed()} {number}"
         harness = await draw_pool(Random(seed))
         shown = await free_slots_by_view(harness)
         empty_pods = gauge(harness, "empty_pods")
