@@ -11,10 +11,13 @@ from testkit.cluster.processes import unverified
 
 
 @asynccontextmanager
-async def http_client(**settings: Any) -> AsyncIterator[aiohttp.ClientSession]:
-    """Open a session with these settings. None of its sockets outlives it, not even that of a cancelled request."""
+async def http_client(*, limit: int, **settings: Any) -> AsyncIterator[aiohttp.ClientSession]:
+    """Open a session with at most `limit` connections, or any number for 0.
+
+    None of its sockets outlives it, not even that of a cancelled request.
+    """
     sockets = Sockets()
-    connector = aiohttp.TCPConnector(limit=0, ssl=unverified(), socket_factory=sockets.create)
+    connector = aiohttp.TCPConnector(limit=limit, ssl=unverified(), socket_factory=sockets.create)
     try:
         async with aiohttp.ClientSession(connector=connector, **settings) as session:
             yield session

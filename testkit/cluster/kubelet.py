@@ -237,6 +237,7 @@ async def fake_kubelet(
     ConfigMaps and Secrets of its `envFrom` exist.
     """
     async with http_client(
+        limit=100,
         base_url=cluster.url,
         headers={"Authorization": f"Bearer {cluster.tokens['admin']}", "User-Agent": "fake-kubelet"},
         timeout=aiohttp.ClientTimeout(total=None),

@@ -247,7 +247,7 @@ async def pooling() -> AsyncIterator[Fault]:
         exchange.code = answer.status
         await exchange.reply(answer.status, body, retry_after=answer.headers.get("Retry-After", ""))
 
-    async with http_client() as session:
+    async with http_client(limit=0) as session:
         yield pooled
 
 
