@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 import trustme
 
+from berth_server.app.stopping import cancel_and_wait
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.proxy import Exchange, Request, pooling
 from testkit.fakes.clock import rest
@@ -50,8 +51,7 @@ def sockets():
 async def cancelled_at_the_end(work):
     task = asyncio.create_task(work)
     yield
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+    await cancel_and_wait([task])
 
 
 @asynccontextmanager
