@@ -5,9 +5,9 @@ go 1.27.0
 toolchain go1.27.3
 
 require (
-	k8s.io/api v0.38.0-rc.0
-	k8s.io/apimachinery v0.38.0-rc.0
-	k8s.io/component-helpers v0.38.0-rc.0
+	k8s.io/api v0.38.0
+	k8s.io/apimachinery v0.38.0
+	k8s.io/component-helpers v0.38.0
 )
 
 require (
@@ -15,8 +15,8 @@ require (
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
 	go.yaml.in/yaml/v2 v2.4.4 // indirect
-	golang.org/x/net v0.62.0 // indirect
-	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/net v0.63.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
