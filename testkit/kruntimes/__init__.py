@@ -12,10 +12,13 @@ shell commands. These behaviours are played:
   finalizer, by a write that the CRD refuses unless their durations are spelled as Go spells them.
 - The reaper: Every 30 s it fails the started Runs of dead Pods, or returns them to Pending if they have attempts left.
   It ignores Scheduled Runs.
-- Workflows: Each job gets a workspace at the start. A step is a Run that is created when the step before it has
-  succeeded.
-- Workspaces: A hash picks among the ready Pods. A workspace is Lost for good when its Pod terminates, which fails
-  nothing.
+- Workflows: The status lists all steps, and each job gets a workspace, before the first Run is created. A step is a Run
+  with a hashed name, which is created a moment after the step before it has succeeded. So Berth sees the free slot
+  first. An Action has a Run for each of its steps, and a job that calls a Workflow gets a WorkflowRun of its own. After
+  a cancellation, a job that was between two steps stays Running.
+- Workspaces: A hash picks among the ready Pods. A workspace is Lost for good when its Pod is deleted, which fails
+  nothing. A Pod that has only ended keeps its workspaces.
+- Each controller has a queue of its own, with its own `lag`.
 - Runtimes: Each has a Deployment.
 
 The modules:

@@ -11,7 +11,7 @@ from berth_server.objects.timestamps import format_time
 JSON = dict[str, Any]
 GROUP_VERSION: Final = "kruntimes.io/v1alpha1"
 WORKSPACE: Final = "PersistentWorkspace"
-KINDS: Final = ("Pod", "Run", WORKSPACE, "WorkflowRun", "Runtime", "Deployment")
+KINDS: Final = ("Pod", "Run", WORKSPACE, "WorkflowRun", "Workflow", "Action", "Runtime", "Deployment")
 _RETRY_SECONDS: Final = 0.1
 
 
@@ -88,6 +88,8 @@ class Controller:
         self.cache = cache
         self.now = cache.api.now
         self.is_frozen = False
+        self.lag = 0.0
+        """The seconds that a name spends in the queue after it is due."""
         self._due: dict[str, float] = {}
 
     def observe(self, change: Change) -> None:
@@ -106,7 +108,7 @@ class Controller:
         if self.is_frozen:
             return False
         now = self.now()
-        names = [name for name, due in self._due.items() if due <= now]
+        names = [name for name, due in self._due.items() if due + self.lag <= now]
         for name in names:
             del self._due[name]
             try:
@@ -139,8 +141,13 @@ def is_deleted(thing: JSON | None) -> bool:
     return thing is None or "deletionTimestamp" in thing["metadata"]
 
 
+def has_ended(pod: JSON) -> bool:
+    """Whether the containers have stopped for good. A Pod that the kubelet has evicted stays, as Failed."""
+    return phase_of(pod) in ("Failed", "Succeeded")
+
+
 def is_ready(pod: JSON) -> bool:
-    return not is_deleted(pod) and condition_of(status_of(pod), "Ready").get("status") == "True"
+    return not (is_deleted(pod) or has_ended(pod)) and condition_of(status_of(pod), "Ready").get("status") == "True"
 
 
 def condition_of(status: JSON, condition_type: str) -> JSON:

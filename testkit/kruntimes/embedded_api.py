@@ -1,19 +1,16 @@
 """The API server on the virtual clock: Berth's in-memory store, with finalizers and the rules of kruntimes' CRDs."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final
 
 import msgspec
 
 from berth_server.api.ports import EventType, ObjectRef, RefusedError
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.clock import SECOND, Clock
-from testkit.kruntimes.controller import JSON, KINDS, WORKSPACE, Change, is_deleted, name_of, status_of, timestamp
+from testkit.kruntimes.controller import GROUP_VERSION, JSON, KINDS, Change, is_deleted, name_of, status_of, timestamp
 
 Webhook = Callable[[JSON, JSON], Awaitable[None]]
 """Gets the old and the new object of a write, and may raise a KubeError."""
-_STORE_NAMES: Final = {"WorkflowRun": "WorkflowRun.kruntimes.io", "Deployment": "Deployment.apps"}
-_WITH_STATUS_SUBRESOURCE: Final = ("Pod", "Run", WORKSPACE)
 
 
 class EmbeddedApi:
@@ -24,6 +21,7 @@ class EmbeddedApi:
         self.status_webhooks: list[Webhook] = []
         self._store = store
         self._clock = clock
+        self._store_names = {kind: store._scheme.store_name(_type_of(kind)) for kind in KINDS}
         self._seen = dict.fromkeys(KINDS, 0)
 
     def now(self) -> float:
@@ -32,7 +30,7 @@ class EmbeddedApi:
     def take_changes(self) -> list[Change]:
         changes = []
         for kind in KINDS:
-            history = self._store._history(_STORE_NAMES.get(kind, kind))
+            history = self._store._history(self._store_names[kind])
             position = history.position_after(self._seen[kind])
             while (stored := history.at(position)) is not None:
                 position += 1
@@ -61,9 +59,9 @@ class EmbeddedApi:
         return updated
 
     async def update_status(self, thing: JSON) -> JSON:
-        if thing["kind"] not in _WITH_STATUS_SUBRESOURCE:
-            return await self._store.update(thing)
         ref = self._ref(thing["kind"], name_of(thing))
+        if not self._store._scheme.api(ref.kind).has_status:
+            return await self._store.update(thing)
         stored = self._store.get(ref)
         for webhook in self.status_webhooks:
             await webhook(stored, thing)
@@ -81,7 +79,11 @@ class EmbeddedApi:
             await self._store.update(thing)
 
     def _ref(self, kind: str, name: str) -> ObjectRef:
-        return ObjectRef(_STORE_NAMES.get(kind, kind), self.namespace, name)
+        return ObjectRef(self._store_names[kind], self.namespace, name)
+
+
+def _type_of(kind: str) -> JSON:
+    return {"kind": kind, "apiVersion": {"Pod": "v1", "Deployment": "apps/v1"}.get(kind, GROUP_VERSION)}
 
 
 def _check_mode(thing: JSON) -> None:

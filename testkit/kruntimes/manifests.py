@@ -1,6 +1,6 @@
 """Builds the objects that a user of kruntimes creates. They have no namespace, and the real CRDs accept them."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from testkit.kruntimes.controller import GROUP_VERSION, JSON, WORKSPACE
@@ -31,13 +31,37 @@ def workflow_run(name: str, **jobs: JSON) -> JSON:
     return _manifest("WorkflowRun", name, jobs=jobs)
 
 
+def workflow(name: str, **jobs: JSON) -> JSON:
+    """Return a Workflow that a job can call."""
+    return _manifest("Workflow", name, jobs=jobs)
+
+
+def action(name: str, *seconds: float) -> JSON:
+    """Return an Action with steps like those of `job`. The step `{"name": ..., "uses": name}` runs it."""
+    return _manifest("Action", name, steps=_steps("a", seconds))
+
+
 def job(*seconds: float, needs: Sequence[str] = (), runtime: str = "py") -> JSON:
-    """Return a job with a step for each duration. Each step fails without the file of the step before it."""
+    """Return a job with a step for each duration: s0, s1 and so on. Each fails without the file of the one before."""
+    return {"runs-on": runtime, "needs": list(needs), "steps": _steps("s", seconds)}
+
+
+def call(name: str, *, needs: Sequence[str] = ()) -> JSON:
+    """Return a job that calls a Workflow."""
+    return {"uses": name, "needs": list(needs)}
+
+
+def labelled(manifest: JSON, labels: Mapping[str, str]) -> JSON:
+    return manifest | {"metadata": manifest["metadata"] | {"labels": dict(labels)}}
+
+
+def _steps(prefix: str, seconds: Sequence[float]) -> list[JSON]:
     steps = []
     for number, duration in enumerate(seconds):
-        reading = f"cat s{number - 1}.out && " if number else ""
-        steps.append({"name": f"s{number}", "run": f"{reading}sleep {duration} && touch s{number}.out"})
-    return {"runs-on": runtime, "needs": list(needs), "steps": steps}
+        name = f"{prefix}{number}"
+        reading = f"cat {prefix}{number - 1}.out && " if number else ""
+        steps.append({"name": name, "run": f"{reading}sleep {duration} && touch {name}.out"})
+    return steps
 
 
 def runtime(name: str, image: str, *, slots: int = 2, **spec: Any) -> JSON:

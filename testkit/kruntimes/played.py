@@ -12,6 +12,7 @@ from testkit.kruntimes.controller import (
     Cache,
     Change,
     Controller,
+    has_ended,
     is_deleted,
     is_ready,
     name_of,
@@ -37,7 +38,9 @@ class Kruntimes:
         self.journal = Journal()
         self.runtimeds: dict[str, Runtimed] = {}
         """By the name of the Pod."""
-        self.controllers = [each(self.cache) for each in (Runtimes, Workflows, Workspaces, Reaper)]
+        self.workflows = Workflows(self.cache)
+        self.workspaces = Workspaces(self.cache)
+        self.controllers = [Runtimes(self.cache), self.workflows, self.workspaces, Reaper(self.cache)]
         self.are_controllers_down = False
         """They are one program. It misses nothing, because it lists all objects when it is back."""
         self._sdk = _Sdk(self.cache)
@@ -68,7 +71,7 @@ class Kruntimes:
         name = name_of(change.thing)
         pod = self.cache.get("Pod", name)
         running = self.runtimeds.get(name)
-        if running and (is_deleted(pod) or uid_of(pod) != running.pod_uid):
+        if running and (is_deleted(pod) or has_ended(pod) or uid_of(pod) != running.pod_uid):
             self._stopped_pods.add(self.runtimeds.pop(name).pod_uid)
             for run in self.cache.all("Run"):
                 self._note_if_interrupted(run)
@@ -100,6 +103,9 @@ class Kruntimes:
 
     async def terminate(self, run: str, mode: str = "Immediate") -> None:
         await self.change("Run", run, {"spec": {"termination": {"mode": mode}}})
+
+    async def cancel(self, workflow_run: str) -> None:
+        await self.change("WorkflowRun", workflow_run, {"spec": {"cancelRequested": True}})
 
     async def delete(self, kind: str, name: str) -> None:
         await self.cache.api.delete(kind, name)

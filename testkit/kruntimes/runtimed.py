@@ -209,6 +209,8 @@ def slots_of(pod: JSON) -> int:
 def as_go_writes(spec: JSON) -> JSON:
     """Return a Run's spec after a round trip through Go's types. The CRD refuses it if that has changed anything."""
     written = {key: value for key, value in spec.items() if value != []}
+    if spec.get("env"):
+        written["env"] = [{key: value for key, value in variable.items() if value != ""} for variable in spec["env"]]
     if "timeout" in spec:
         written["timeout"] = _go_duration(spec["timeout"])
     if "retryPolicy" in spec:

@@ -33,6 +33,9 @@ class Scheduler(Controller):
         run = self.cache.get("Run", name)
         if is_deleted(run) or phase_of(run) != "Pending":
             return
+        if run["spec"].get("termination"):
+            await self.cache.set_status(run, statuses.ended(run, self.now(), "Cancelled"))
+            return
         active = (each for each in self.cache.all("Run").values() if phase_of(each) in _ACTIVE)
         loads = Counter(status_of(each)["assignedPod"] for each in active)
         pods = [pod for pod in self._allowed_pods(run) if loads[name_of(pod)] < slots_of(pod)]

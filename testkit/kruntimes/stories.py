@@ -30,8 +30,6 @@ from testkit.kruntimes.embedded_api import EmbeddedApi
 from testkit.kruntimes.played import Kruntimes
 from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.virtual import seeded_store, start_berth
-from testkit.kruntimes.workflows import Workflows
-from testkit.kruntimes.workspaces import Workspaces
 
 _TICKS: Final = 45
 _WATCHED: Final = ("Pod", "Run", WORKSPACE)
@@ -142,7 +140,7 @@ class Story:
     # --- one second --------------------------------------------------------------------------------------------
 
     async def _let_all_work(self) -> None:
-        workspaces = self._controller(Workspaces)
+        workspaces = self.kruntimes.workspaces
         misses_gaps = self.rng.random() < 0.5
         await self._elect()
         for turn in range(4):
@@ -298,15 +296,12 @@ class Story:
 
     async def delay_workflows(self) -> None:
         """A long queue holds up the next steps, while the controller of workspaces is prompt."""
-        self._controller(Workflows).is_frozen = True
+        self.kruntimes.workflows.is_frozen = True
         for _ in range(2):
             await self.clock.run_for(12)
             await self._let_all_work()
-        self._controller(Workflows).is_frozen = False
+        self.kruntimes.workflows.is_frozen = False
         await self.switch_and_restart()
-
-    def _controller(self, controller_type):
-        return next(each for each in self.kruntimes.controllers if isinstance(each, controller_type))
 
     # --- what happens to the schedulers ------------------------------------------------------------------------
 

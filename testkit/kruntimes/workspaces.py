@@ -32,6 +32,8 @@ class Workspaces(Controller):
         super().__init__(cache)
         self._unfinished_runs: dict[str, set[str]] = defaultdict(set)
         self._is_pod_ready: dict[str, bool] = {}
+        self._deleted_runtimes: set[str] = set()
+        """The status of their workspaces freezes. A test that has only Pods is taken to have their Runtime."""
 
     def observe(self, change: Change) -> None:
         thing = change.thing
@@ -45,6 +47,10 @@ class Workspaces(Controller):
             self.wake(name)
         elif change.kind == "Pod":
             self._observe_pod(change)
+        elif change.kind == "Runtime" and change.is_gone:
+            self._deleted_runtimes.add(name_of(thing))
+        elif change.kind == "Runtime":
+            self._deleted_runtimes.discard(name_of(thing))
 
     def _observe_pod(self, change: Change) -> None:
         pod = change.thing
@@ -61,14 +67,19 @@ class Workspaces(Controller):
         workspace = self.cache.get(WORKSPACE, name)
         if is_deleted(workspace) or phase_of(workspace) in ("Lost", "Released"):
             return
-        status = {"phase": "Pending", "runtime": workspace["spec"]["runtime"]} | status_of(workspace)
+        if workspace["spec"]["runtime"] not in self._deleted_runtimes:
+            await self.cache.set_status(workspace, self._next_status(workspace))
+
+    def _next_status(self, workspace: JSON) -> JSON:
+        """Each write wakes the controller again. So a binding takes three, which may conflict with Berth's."""
+        status = status_of(workspace)
+        if "runtime" not in status:
+            return {"phase": "Pending", "runtime": workspace["spec"]["runtime"]} | status
         if not status.get("boundPod"):
-            status = self._with_binding(workspace, status)
-        elif self._has_lost_pod(status):
-            status = with_conditions(status | {"phase": "Lost"}, self.now(), [("Bound", False, "PodLost")])
-        if status["phase"] == "Bound":
-            status = self._with_use(name, status)
-        await self.cache.set_status(workspace, status)
+            return self._with_binding(workspace, status)
+        if self._has_lost_pod(status):
+            return with_conditions(status | {"phase": "Lost"}, self.now(), [("Bound", False, "PodLost")])
+        return self._with_use(name_of(workspace), status)
 
     def _with_binding(self, workspace: JSON, status: JSON) -> JSON:
         """Load, sessions and marks play no part. So a binding that is refused is repeated with the same Pod."""

@@ -25,6 +25,7 @@ from testkit.kruntimes import manifests
 from testkit.kruntimes.controller import GROUP_VERSION
 from testkit.kruntimes.real_api import install_controller_crds, playing
 from testkit.kruntimes.runtimed import as_go_writes
+from testkit.kruntimes.workflows import called_name, run_name
 from testkit.paths import ROOT
 
 REAL = Path(os.environ.get("KRUNTIMES_CRDS") or ROOT.parent / "shared" / "kruntimes" / "crds")
@@ -179,11 +180,18 @@ async def test_the_played_kruntimes_writes_only_what_the_crds_accept(cluster):
                 "good": manifests.job(0, 0),
                 "bad": {"runs-on": "py", "steps": [{"name": "s0", "run": "exit 1"}]},
                 "never": manifests.job(0, needs=["bad"]),
+                "tools": {"runs-on": "py", "steps": [{"name": "setup", "uses": "tools"}]},
+                "calling": manifests.call("shard"),
             }
+            await kruntimes.create(manifests.action("tools", 0))
+            await kruntimes.create(manifests.workflow("shard", unit=manifests.job(0)))
             await kruntimes.create(manifests.workflow_run("ci", **jobs))
-            for step, phase in (("good-s0", "Succeeded"), ("good-s1", "Succeeded"), ("bad-s0", "Failed")):
-                await run_until(f"ci-{step}", phase)
-            await until(lambda: kruntimes.phases("WorkflowRun") == {"ci": "Failed"}, "the Workflow has ended")
+            await run_until(run_name("ci", "good", "s0"), "Succeeded")
+            await run_until(run_name("ci", "good", "s1"), "Succeeded")
+            await run_until(run_name("ci", "bad", "s0"), "Failed")
+            await run_until(run_name("ci", "tools", "setup", "a0"), "Succeeded")
+            await run_until(run_name(called_name("ci", "calling"), "unit", "s0"), "Succeeded")
+            await until(lambda: kruntimes.phases("WorkflowRun")["ci"] == "Failed", "the Workflow has ended")
 
             await kruntimes.create(manifests.session("session"))
             await run_until("session", "Ready")

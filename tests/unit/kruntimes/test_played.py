@@ -5,10 +5,24 @@ import pytest
 from berth_server.api.ports import RefusedError
 from testkit.builders import runtime_pod
 from testkit.kruntimes.controller import WORKSPACE, condition_of, timestamp
-from testkit.kruntimes.manifests import function, job, runtime, session, task, workflow_run, workspace
+from testkit.kruntimes.manifests import (
+    action,
+    call,
+    function,
+    job,
+    labelled,
+    runtime,
+    session,
+    task,
+    workflow,
+    workflow_run,
+    workspace,
+)
 from testkit.kruntimes.statuses import FINALIZER
 from testkit.kruntimes.virtual import virtual_cluster
+from testkit.kruntimes.workflows import called_name, run_name
 
+BUILD = [run_name("ci", "build", step) for step in ("s0", "s1")]
 RETRY = {"maxAttempts": 3, "backoff": "2s"}
 
 
@@ -52,6 +66,7 @@ async def test_a_claim_is_one_write(cluster):
         pytest.param(function("a", retryPolicy=RETRY), 40, "Ready", "Ready", id="a function stays"),
         pytest.param(session("a", timeout="5m"), 9, "Scheduled", "Scheduled", id="a timeout that Go spells otherwise"),
         pytest.param(function("a", retryPolicy={"maxAttempts": 3}), 9, "Scheduled", "Scheduled", id="no backoff"),
+        pytest.param(session("a", env=[{"name": "A", "value": ""}]), 9, "Scheduled", "Scheduled", id="an empty value"),
     ],
 )
 async def test_how_a_run_ends(cluster, manifest, seconds, want_before, want_after):
@@ -209,13 +224,13 @@ async def test_a_workflow_has_all_workspaces_at_once_and_one_run_for_each_job_at
     await kruntimes.create(workflow_run("ci", build=job(2, 2), test=job(1, needs=["build"])))
     await cluster.run_for(1)
     assert kruntimes.phases(WORKSPACE) == {"ci-build": "Bound", "ci-test": "Bound"}
-    assert kruntimes.phases() == {"ci-build-s0": "Running"}
+    assert kruntimes.phases() == {BUILD[0]: "Running"}
     in_use = [condition_of(kruntimes.status(name, WORKSPACE), "InUse")["status"] for name in ("ci-build", "ci-test")]
     assert in_use == ["True", "False"]
 
-    await cluster.run_for(4)
+    await cluster.run_for(7)
     assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
-    assert kruntimes.status("ci-test", WORKSPACE)["lastUsedTime"] == timestamp(cluster.api.now())
+    assert kruntimes.status("ci-test", WORKSPACE)["lastUsedTime"] == timestamp(cluster.api.now() - 1)
     assert set(kruntimes.phases(WORKSPACE).values()) == {"Bound"}
 
 
@@ -225,20 +240,129 @@ async def test_a_step_on_another_pod_misses_its_file_and_fails_the_workflow(clus
     await cluster.run_for(1)
     (other,) = {"p1", "p2"} - set(kruntimes.executing().values())
     cluster.berth.kill()
+    kruntimes.workflows.gap = 0
     cluster.berth.clock.advance(1)
     while await kruntimes.step():
         pass
-    await move(cluster, "ci-build-s1", other)
-    assert kruntimes.journal.missed_files == ["ci-build-s1"]
+    await move(cluster, BUILD[1], other)
+    assert kruntimes.journal.missed_files == [BUILD[1]]
     jobs = kruntimes.status("ci", "WorkflowRun")["jobs"]
     assert (jobs["build"]["phase"], jobs["test"]["phase"]) == ("Failed", "Skipped")
+
+
+def job_status(cluster, name, flow="ci"):
+    return cluster.kruntimes.status(flow, "WorkflowRun")["jobs"][name]
+
+
+def start_times(cluster):
+    starts = cluster.kruntimes.journal.starts
+    return [start.at - starts[0].at for start in starts]
+
+
+async def test_the_status_lists_all_steps_before_the_first_run_exists(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow_run("ci", build=job(2, 2), test=job(1, needs=["build"])))
+    await kruntimes.step()
+    steps = [{"name": name, "phase": "Pending"} for name in ("s0", "s1")]
+    assert kruntimes.phases() == {}
+    assert job_status(cluster, "build") == {"phase": "Pending", "steps": steps}
+    assert job_status(cluster, "test") == {"phase": "Waiting", "pre": ["build"], "steps": steps[:1]}
+
+    await kruntimes.step()
+    assert (kruntimes.phases(), job_status(cluster, "build")["phase"]) == ({BUILD[0]: "Pending"}, "Running")
+
+
+@pytest.mark.parametrize(
+    ("lagging", "want_second_start"),
+    [
+        pytest.param(None, 3, id="the gap"),
+        pytest.param("workflows", 8, id="a lag of Workflows"),
+        pytest.param("workspaces", 3, id="a lag of workspaces"),
+    ],
+)
+async def test_the_next_step_comes_after_a_gap(cluster, lagging, want_second_start):
+    await cluster.kruntimes.create(workflow_run("ci", build=job(2, 2)))
+    await cluster.settle()
+    if lagging:
+        getattr(cluster.kruntimes, lagging).lag = 6
+    await cluster.run_for(9)
+    assert start_times(cluster) == [0, want_second_start]
+
+
+async def test_an_action_has_a_run_for_each_step_with_its_own_labels(cluster):
+    kruntimes = cluster.kruntimes
+    build = job(1)
+    build["steps"].insert(0, {"name": "setup", "uses": "tools"})
+    await kruntimes.create(action("tools", 1, 1))
+    flow = await kruntimes.create(labelled(workflow_run("ci", build=build), {"team": "pay"}))
+    await cluster.run_for(6)
+
+    names = [run_name("ci", "build", "setup", "a0"), run_name("ci", "build", "setup", "a1"), BUILD[0]]
+    assert [start.run for start in kruntimes.journal.starts] == names
+    assert [step["runName"] for step in job_status(cluster, "build")["steps"][0]["actionSteps"]] == names[:2]
+    assert kruntimes.cache.get("Run", names[1])["metadata"]["labels"] == {
+        "kruntimes.io/workflowrun-uid": flow["metadata"]["uid"],
+        "kruntimes.io/workflow-job": "build",
+        "kruntimes.io/workflow-step": "setup",
+        "kruntimes.io/workflow-action-step": "a1",
+    }
+    assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+
+
+async def test_a_calling_job_has_a_workflow_run_in_place_of_steps_and_a_workspace(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow("shard", unit=job(1)))
+    await kruntimes.create(workflow_run("ci", tests=call("shard")))
+    await cluster.run_for(2)
+    called = called_name("ci", "tests")
+    assert job_status(cluster, "tests") == {"phase": "Succeeded", "workflowRunName": called}
+    assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded", called: "Succeeded"}
+    assert list(kruntimes.phases(WORKSPACE)) == [f"{called}-unit"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "want_run"),
+    [pytest.param(1, "Cancelled", id="in a step"), pytest.param(2, "Succeeded", id="in a gap")],
+)
+async def test_a_cancellation_ends_the_runs_and_the_called_workflows(cluster, seconds, want_run):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow("shard", unit=job(2, 2)))
+    await kruntimes.create(workflow_run("ci", tests=call("shard")))
+    await cluster.run_for(seconds)
+    await kruntimes.cancel("ci")
+    await cluster.run_for(3)
+    assert set(kruntimes.phases("WorkflowRun").values()) == {"Cancelled"}
+    assert list(kruntimes.phases().values()) == [want_run]
+    assert job_status(cluster, "unit", called_name("ci", "tests"))["phase"] == "Running"
+
+
+async def test_a_pod_that_has_ended_runs_nothing_and_keeps_its_workspace(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workspace("w"))
+    await cluster.settle()
+    pod = kruntimes.status("w", WORKSPACE)["boundPod"]
+    await cluster.berth.set_status("Pod", pod, phase="Failed")
+    await cluster.run_for(5)
+    assert pod not in kruntimes.runtimeds
+    assert kruntimes.phases(WORKSPACE) == {"w": "Bound"}
+
+
+async def test_the_workspaces_of_a_deleted_runtime_freeze(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(runtime("py", "python:2"))
+    await kruntimes.create(workspace("w"))
+    await cluster.settle()
+    await kruntimes.delete("Runtime", "py")
+    await cluster.berth.delete("Pod", kruntimes.status("w", WORKSPACE)["boundPod"])
+    await cluster.run_for(5)
+    assert kruntimes.phases(WORKSPACE) == {"w": "Bound"}
 
 
 async def test_a_refused_binding_is_repeated_with_the_same_pod_and_a_loss_is_final(cluster):
     tried = []
 
     async def refuse_thrice(_old, new):
-        if new["kind"] == WORKSPACE and len(tried) < 3:
+        if "boundPod" in new["status"] and len(tried) < 3:
             tried.append(new["status"]["boundPod"])
             raise RefusedError("not now", code=429, reason="TooManyRequests")
 

@@ -25,14 +25,15 @@ spec:
                 - rule: self.jobs.all(job, !has(self.jobs[job].needs) || self.jobs[job].needs.all(other, other in self.jobs))
                   message: a job can need only jobs that exist
               properties:
+                cancelRequested: {type: boolean}
                 jobs:
                   type: object
                   minProperties: 1
                   maxProperties: 64
                   additionalProperties:
                     type: object
-                    required: [steps]
                     properties:
+                      uses: {type: string}
                       runs-on: {type: string, minLength: 1}
                       needs: {type: array, maxItems: 64, items: {type: string, maxLength: 63}}
                       steps:
@@ -40,10 +41,11 @@ spec:
                         minItems: 1
                         items:
                           type: object
-                          required: [name, run]
+                          required: [name]
                           properties:
                             name: {type: string, minLength: 1}
                             run: {type: string}
+                            uses: {type: string}
             status:
               type: object
               properties:

@@ -14,6 +14,7 @@ from testkit.harness import Harness, new_metrics
 from testkit.kruntimes import manifests
 from testkit.kruntimes.virtual import start_berth, virtual_cluster
 from testkit.kruntimes.virtual_guard import VirtualGuard, as_replica
+from testkit.kruntimes.workflows import run_name
 
 METRICS = new_metrics()
 MARK = {"berth.dev/leaving": b.ago(-9999)}
@@ -64,8 +65,9 @@ async def test_a_job_finishes_on_its_released_pod_and_nothing_else_starts_there(
             await guard.step()
 
         assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
-        assert [start.pod for start in kruntimes.journal.starts if "build" in start.run] == [OLD] * 3
-        assert [start.pod for start in kruntimes.journal.starts if "build" not in start.run] == [NEW] * 3
+        build = [run_name("ci", "build", f"s{number}") for number in range(3)]
+        assert [start.pod for start in kruntimes.journal.starts if start.run in build] == [OLD] * 3
+        assert [start.pod for start in kruntimes.journal.starts if start.run not in build] == [NEW] * 3
         assert (list(kruntimes.runtimeds), kruntimes.journal.interrupted) == ([NEW], [])
 
 
