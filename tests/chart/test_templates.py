@@ -96,8 +96,8 @@ def test_every_template_is_covered(chart: Chart) -> None:
     text = chart.render(ALL | ASKERS | {"driver": "remote"}, flags=[policies]).text
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
-    # The hook for the Lease needs a cluster: see tests/cluster/test_chart.py.
-    assert sources == files - {"templates/validate.yaml", "templates/lease.yaml"}
+    # The hooks need a cluster: see test_chart.py and test_guard_releases.py in tests/cluster.
+    assert sources == files - {"templates/validate.yaml", "templates/lease.yaml", "templates/guard-removal.yaml"}
 
 
 def test_no_tls_port_is_declared_as_plain_text(chart: Chart) -> None:

@@ -2,9 +2,13 @@
 
 import pytest
 
+from berth_server.app.doctor import examine
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
 from testkit import release
 from testkit.chart.rendering import CHART, RefusedError
 from testkit.cluster.admission import CONFIGURATIONS
+from testkit.cluster.terminal import Terminal
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
@@ -49,3 +53,32 @@ def test_an_installer_without_rights_on_webhooks_is_told_what_to_set(new_cluster
     with pytest.raises(RefusedError, match=r"If you may not create admission webhooks, set guard\.enabled=false"):
         chart.run(install)
     assert "STATUS: deployed" in chart.run([*install, "--set=guard.enabled=false"])
+
+
+def test_an_uninstall_needs_no_namespace(new_cluster, chart):
+    cluster = new_cluster()
+    cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": "gone"}})
+    values = {"namespaceOverride": "gone", "leaderElection": {"leaseName": "other"}}  # so the Lease has no hook
+    chart.install(cluster.kubeconfig(), "default", values)
+    assert webhooks_of(cluster)
+    cluster.call("DELETE", "/api/v1/namespaces/gone")
+    chart.run(["uninstall", "berth", "--kubeconfig", str(cluster.kubeconfig())])
+    assert not webhooks_of(cluster)
+    assert "berth" not in str(cluster.call("GET", f"{RBAC}/clusterroles"))
+
+
+@pytest.mark.parametrize(
+    ("values", "want_state"),
+    [
+        pytest.param({}, "warning", id="auto"),
+        pytest.param({"guard": {"enabled": False}}, "ok", id="turned off"),
+        pytest.param({"rbac": {"create": False}}, "ok", id="auto would not install it"),
+    ],
+)
+async def test_doctor_warns_if_kruntimes_came_too_late_for_the_guard(new_cluster, chart, tmp_path, values, want_state):
+    cluster = new_cluster()
+    (tmp_path / "all.yaml").write_text(chart.render(values, "default", operator=False).text)
+    await Terminal(cluster, tmp_path).output(f"kubectl apply -f {tmp_path}/all.yaml")
+    settings = Settings(kubeconfig=str(cluster.kubeconfig()))
+    states = [each.state.value async for each in examine(settings, Config()) if each.check == "guard"]
+    assert states == [want_state]

@@ -102,18 +102,18 @@ class Webhook:
     async def _decide(self, request: _Request) -> str:
         """Return why the request is refused, or "". The chart selects the same requests, to spare the others a call."""
         target = request.operation, request.resource.resource, request.sub_resource
-        if not (request.namespace and request.name):
-            return ""
         if request.is_dry_run:
             return PROBE_ANSWER if target == ("CREATE", "leases", "") and self._is_ready() else ""
+        if target in (("CREATE", "clusterroles", ""), ("CREATE", "configmaps", "")):
+            return await self._admission.review_own_removal()  # the chart's hook, before Helm removes the guard
 
+        if not (request.namespace and request.name):
+            return ""
         if target == ("CREATE", "pods", "eviction"):
             return await self._admission.review_removal(Removal(request.namespace, request.name, is_eviction=True))
         # Other deleters mean it, and some never try again.
         if target == ("DELETE", "pods", "") and request.user_info.username == _REPLICA_SETS:
             return await self._admission.review_removal(Removal(request.namespace, request.name, is_eviction=False))
-        if target == ("CREATE", "configmaps", ""):  # the chart's hook, before Helm removes the guard
-            return await self._admission.review_own_removal()
         if target == ("UPDATE", "persistentworkspaces", "status") and request.object and request.old_object:
             pod_name = request.object.bound_pod
             if pod_name and pod_name != request.old_object.bound_pod:
