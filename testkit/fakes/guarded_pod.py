@@ -41,7 +41,7 @@ BINDING = {
     "object": {"status": {"boundPod": NAME}},
     "oldObject": {},
 }
-UNINSTALL = {"operation": "CREATE", "resource": {"resource": "configmaps"}}
+UNINSTALL = {"operation": "CREATE", "resource": {"resource": "clusterroles"}, "namespace": ""}
 REPLICA_SET = {"kind": "ReplicaSet", "name": "runtime-py", "uid": "rs", "controller": True}
 
 
@@ -54,6 +54,8 @@ class World:
         metadata["ownerReferences"] = [REPLICA_SET]
         self.pod = {"metadata": metadata, "status": {"phase": "Running"}}
         self.has_rival = False
+        self.budget = ""
+        """Why a disruption budget refuses evictions."""
         self.replicas = 0
         """Of the Pod's ReplicaSet."""
         self.read_seconds = 0
@@ -142,6 +144,9 @@ class World:
 
     async def is_other_scheduler_running(self, _now):
         return self.has_rival
+
+    async def refusal_of_budget(self, _pod):
+        return self.budget
 
     async def replicas_of_controller(self, _pod):
         return self.replicas

@@ -62,6 +62,9 @@ class VirtualGuard:
     async def is_other_scheduler_running(self, _now: int) -> bool:
         return False
 
+    async def refusal_of_budget(self, _pod: GuardedPod) -> str:
+        return ""
+
     async def replicas_of_controller(self, _pod: GuardedPod) -> int:
         return 0
 

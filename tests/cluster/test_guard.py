@@ -299,6 +299,19 @@ async def test_the_token_is_not_enough_to_have_a_pod_deleted(stage):
     assert not await stage.marked()
 
 
+async def test_a_pod_that_a_budget_keeps_is_not_closed(stage):
+    await stage.fill_for_good()
+    pod = min(stage.pool.pods)
+    await stage.terminal.output(f"kubectl -n {DATA} create pdb all --selector runtime=python --min-available {PODS}")
+    with pytest.raises(ThrottledError, match=r"guard\.berth\.dev.* disruption budget"):
+        await stage.evict(pod)
+    assert not await stage.marked()
+
+    await stage.terminal.output(f"kubectl -n {DATA} delete pdb all")
+    with pytest.raises(ThrottledError, match="still has 1 Run"):
+        await stage.evict(pod)
+
+
 async def test_no_busy_pod_passes_when_200_are_evicted_at_once(stage):
     api = stage.pool.api
     names = [f"runtime-many-{number}" for number in range(200)]
@@ -397,6 +410,12 @@ async def test_the_rights_reach_only_runtime_pods(stage):
                 await api.patch("Pod", "default", name, {"metadata": {"annotations": {"a": "b"}}}, status=False)
             with pytest.raises(KubeError, match="ValidatingAdmissionPolicy 'berth-guard'"):
                 await api.send("DELETE", path_of("Pod", "default", name))
+
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "web"}}
+        with pytest.raises(KubeError, match="only in a dry run"):
+            await api.send("POST", path_of("Pod", "default", "web") + "/eviction", eviction)
+        await api.send("POST", path_of("Pod", "default", "web") + "/eviction?dryRun=All", eviction)
+        assert "deletionTimestamp" not in (await api.get("Pod", "default", "web"))["metadata"]
 
         containers = (await stage.pool.api.get("Pod", DATA, min(stage.pool.pods)))["spec"]["containers"]
         other_image = {"spec": {"containers": [each | {"image": "other"} for each in containers]}}

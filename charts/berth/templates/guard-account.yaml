@@ -16,6 +16,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, patch, delete]
+  # Only for dry runs, which show whether a disruption budget keeps a Pod.
+  - apiGroups: [""]
+    resources: [pods/eviction]
+    verbs: [create]
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations]
     resourceNames: [{{ $name }}]
@@ -30,11 +34,6 @@ rules:
     resources: [leases]
     resourceNames: [kruntimes-scheduler.kruntimes.com]
     verbs: [list]
-  # A replica of 0.11.0 allows every request without this right, and runs until the upgrade has replaced it.
-  - apiGroups: [coordination.k8s.io]
-    resources: [leases]
-    resourceNames: [{{ .Values.leaderElection.leaseName | quote }}]
-    verbs: [get]
   {{- if .Values.events }}
   - apiGroups: [events.k8s.io]
     resources: [events]
@@ -62,16 +61,21 @@ spec:
     objectSelector: {}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [UPDATE, DELETE], scope: "*"}
+      - {apiGroups: [""], apiVersions: [v1], resources: [pods/eviction], operations: [CREATE], scope: "*"}
   matchConditions:
     - name: from-the-guard
       expression: request.userInfo.username == "system:serviceaccount:{{ $namespace }}:{{ $name }}"
   validations:
+    - expression: request.operation != "CREATE" || request.dryRun
+      message: the guard may evict only in a dry run
+      reason: Forbidden
     - expression: >-
+        request.operation == "CREATE" ||
         oldObject.metadata.name.startsWith("runtime-") && has(oldObject.metadata.labels.runtime)
         && oldObject.metadata.labels.?app.orValue("") == "kruntimes-" + oldObject.metadata.labels.runtime
       message: the guard may change and delete only the Runtime Pods of kruntimes
       reason: Forbidden
-    - expression: request.operation == "DELETE" || object.spec == oldObject.spec
+    - expression: request.operation != "UPDATE" || object.spec == oldObject.spec
       message: the guard may change only the metadata of a Pod
       reason: Forbidden
 ---
