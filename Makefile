@@ -453,8 +453,8 @@ bench.gangs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers.gang_backlog $
   $(DURATION:%=--seconds %) $(SEED:%=--seed %)
 bench.waits = $(BIN)/python -m benchmarks.waits $(ONLY:%=--only %) $(SEEDS:%=--seeds %) $(NODES:%=--nodes %) \
   $(if $(TRACE),--trace "$(TRACE)") $(if $(CONFIG),--config "$(CONFIG)")
-bench.operations = $(BIN)/python -m benchmarks.operations $(ONLY:%=--only %) $(SEEDS:%=--seeds %)
-bench.workflows = $(BIN)/python -m benchmarks.workflows $(ONLY:%=--only %) $(SEEDS:%=--seeds %)
+bench.days = $(BIN)/python -m benchmarks.days $(ONLY:%=--only %) $(AGAINST:%=--against %) $(SAVE:%=--save %) \
+  $(UIDS:%=--uids %) $(PROCESSES:%=--workers %) $(if $(KRUNTIMES),--kruntimes)
 bench.growth = $(BIN)/python -m benchmarks.growth $(if $(ONLY),--only "$(ONLY)") $(GROW:%=--grow %)
 # conda-forge builds Python with PGO and LTO, as Docker does for the image's base.
 bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMAGE_PYTHON))/python && $(WITH_APISERVER) \
@@ -463,7 +463,7 @@ bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMA
 bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
 
 .PHONY: bench
-bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, operations, workflows, growth, headline, full-size, lived-in, peers, sizing or published
+bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, days, growth, headline, full-size, lived-in, peers, sizing or published
 	@$(call named,bench,parts)
 
 agree.groups = $(WITH_APISERVER) $(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py

@@ -3,6 +3,7 @@
 import asyncio
 import heapq
 import math
+import selectors
 from collections.abc import Callable
 from functools import partial
 from itertools import count
@@ -17,8 +18,34 @@ _TURNS: Final = 16
 
 async def rest() -> None:
     """Run the event loop until every task is blocked."""
+    loop = asyncio.get_running_loop()
     for _ in range(_TURNS):
+        if isinstance(loop, VirtualLoop) and not loop._ready:
+            return
         await asyncio.sleep(0)
+
+
+class VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop without I/O, whose own time passes only while all tasks wait, and then at once.
+
+    So `asyncio.sleep` costs nothing, and no `asyncio.timeout` depends on the machine. A FakeClock does not follow it.
+    """
+
+    def __init__(self) -> None:
+        self._skipper = _Skipper()
+        super().__init__(self._skipper)
+
+    def time(self) -> float:
+        return self._skipper.skipped
+
+
+class _Skipper(selectors.SelectSelector):
+    skipped = 0.0
+
+    def select(self, timeout: float | None = None) -> list:
+        assert timeout is not None, "all tasks wait for each other"
+        self.skipped += timeout
+        return []
 
 
 def _wake(waiter: asyncio.Future[None]) -> None:

@@ -27,7 +27,7 @@ The modules:
 - `manifests`: builds the objects that a user creates.
 - `runtimed`: claims and executes the Runs of one Runtime Pod. `scripts` interprets their commands.
 - `reaper`, `runtimes`, `workspaces`, `workflows`: the controllers of kruntimes.
-- `scheduler`: its own scheduler, which only the tests of a switch start.
+- `scheduler`: its own scheduler, which only the tests of a switch and the benchmark of days start.
 - `statuses`: the statuses that runtimed and the reaper write.
 - `controller`: the cache and the work queue on which all of them run.
 - `embedded_api`, `real_api`: the two API servers.

@@ -19,6 +19,7 @@ from testkit.kruntimes.controller import (
     timestamp,
     uid_of,
 )
+from testkit.kruntimes.workflows import STEP_LABEL
 
 HEARTBEAT_SECONDS: Final = 5.0
 HEARTBEAT: Final = "kruntimes.io/RuntimedReady"
@@ -70,6 +71,8 @@ class Runtimed(Controller):
         self.is_healthy = True
         """Without a healthy runtime, nothing is claimed. The heartbeats go on."""
         self.fails_runs = False
+        self.failing_step = ""
+        """The steps of this name fail, as builds do on a Pod that still passes checkouts."""
         self.executions: dict[str, _Execution] = {}
         # runtimed gets its slots as an argument, so a later change of the annotation means nothing to it.
         self._slots = slots_of(pod)
@@ -135,7 +138,8 @@ class Runtimed(Controller):
         name = name_of(run)
         mode = statuses.mode_of(run)
         now = self.now()
-        result = _BROKEN if self.fails_runs else self._execute(run)
+        is_broken = self.fails_runs or run["metadata"].get("labels", {}).get(STEP_LABEL) == self.failing_step
+        result = _BROKEN if is_broken else self._execute(run)
         deadline = now + (parse_duration(run["spec"].get("timeout", "")) or inf)
         self.executions[name] = _Execution(uid_of(run), mode, now + result.seconds, result, deadline)
         self._journal.starts.append(Start(name, statuses.attempt_of(run), self.pod_name, now))

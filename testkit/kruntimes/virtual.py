@@ -62,11 +62,23 @@ class VirtualCluster:
         self.berth = berth
         self.api = EmbeddedApi(berth.api, berth.clock)
         self.kruntimes = Kruntimes(self.api)
+        self.is_berth_down = False
+
+    async def stop_berth(self) -> None:
+        """Let kruntimes go on alone. `berth` still writes to the API server for the test."""
+        self.is_berth_down = True
+        self.berth.kill()
+        await self.berth.driver.cancel_attempts()
+
+    async def restart_berth(self, config: Config | None = None, **options: Any) -> None:
+        """Start a new server after `stop_berth`."""
+        self.berth = await start_berth(self.berth.clock, self.berth.store, config, **options)
+        self.is_berth_down = False
 
     async def run_for(self, seconds: int) -> None:
         await self.settle()
         for _ in range(seconds):
-            await self.berth.advance(1)
+            await (self.berth.clock.run_for(1) if self.is_berth_down else self.berth.advance(1))
             await self.settle()
 
     async def run_until(self, condition: Callable[[], object], most_seconds: int) -> None:
@@ -83,6 +95,8 @@ class VirtualCluster:
         for _ in range(_MOST_ROUNDS):
             while await self.kruntimes.step():
                 pass
+            if self.is_berth_down:
+                return
             version = berth.api.version
             berth.pump()
             taken = await berth.driver.step(wait=0)

@@ -36,6 +36,13 @@ class VirtualGuard:
         if await self._marking.mark(Removal(self._namespace, pod, is_eviction=False)) is None:
             await self._cluster.berth.delete("Pod", pod)
 
+    async def evict(self, pod: str) -> bool:
+        """Ask once, as a drain does every 5 s, and return whether the Pod has gone. Use a `VirtualLoop`."""
+        refusal = await self._admission.review_removal(Removal(self._namespace, pod, is_eviction=True))
+        if not refusal:
+            await self._cluster.berth.delete("Pod", pod)
+        return not refusal
+
     async def step(self) -> None:
         await self._upkeep.end_marks()
 

@@ -1,0 +1,176 @@
+"""Says what a day is made of. A day has a name, or else the number of the seed that draws it."""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from random import Random
+from typing import Final, NamedTuple
+
+
+class Class(StrEnum):
+    """A class of work. Outcomes are counted by class."""
+
+    TASK = "tasks"
+    LONG_TASK = "long tasks"
+    RETRIED_TASK = "tasks with retries"
+    URGENT_TASK = "urgent tasks"
+    BACKLOG = "tasks of a backlog"
+    WORKFLOW = "Workflows"
+    URGENT_WORKFLOW = "urgent Workflows"
+    MATRIX = "matrices"
+    PULL_REQUEST = "pull requests"
+    """A small Workflow that arrives just after another team's matrix."""
+    SESSION = "sessions"
+    FUNCTION = "functions"
+    CACHED_TASK = "tasks with a cache"
+    FAULTY = "faulty Runs"
+    """They fail wherever they run, so they are not counted."""
+
+
+class Incident(StrEnum):
+    """What can happen to the pool, or to Berth."""
+
+    DRAIN = "drain"
+    """`count` Nodes are cordoned, and after `seconds` they are drained one by one."""
+    CORDON = "cordon"
+    ROLLOUT = "rollout"
+    BROKEN_ROLLOUT = "broken rollout"
+    """The new Pods fail every Run, and only `count` of them can start."""
+    SCALE_UP = "scale-up"
+    SCALE_DOWN = "scale-down"
+    BROKEN_POD = "broken Pod"
+    BROKEN_BUILDS = "Pod that fails builds"
+    RESTART = "restart of Berth"
+
+
+class Event(NamedTuple):
+    """An incident, or a burst of `count` tasks or jobs. The tasks arrive over `seconds`."""
+
+    at: int
+    what: Incident | Class
+    count: int = 1
+    seconds: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.what} ({self.count})" if self.count > 1 else self.what
+
+
+class Day(NamedTuple):
+    """Work arrives for `seconds`, and the day goes on until that work has ended."""
+
+    pods: int
+    slots: int
+    loads: Mapping[Class, int]
+    """The percent of the slots that each class of steady work uses."""
+    events: tuple[Event, ...] = ()
+    seconds: int = 900
+    teams: int = 0
+    gap: int = 1
+    """The seconds between two steps of a job."""
+    has_guard: bool = True
+
+    def __str__(self) -> str:
+        loads = [f"{percent} % {name}" for name, percent in self.loads.items()]
+        events = [f"{event} at {event.at} s" for event in self.events]
+        teams = [f"{self.teams} teams"] if self.teams else []
+        guard = [] if self.has_guard else ["no guard"]
+        return ", ".join([f"{self.pods} Pods x {self.slots} slots", *loads, *teams, *events, *guard])
+
+    def has(self, *incidents: Incident) -> bool:
+        """Whether any of the incidents happens."""
+        return any(event.what in incidents for event in self.events)
+
+
+def day_named(name: str) -> Day:
+    """Return a named day, or the day of a seed."""
+    return NAMED[name] if name in NAMED else _draw(int(name))
+
+
+# --- the named days ---------------------------------------------------------------------------------------------------
+
+
+def _ci(*events: Event) -> Day:
+    return Day(12, 2, {Class.WORKFLOW: 70}, events)
+
+
+def _tasks(load: int, *events: Event, seconds: int = 300) -> Day:
+    """There is no guard, so these days show what placement alone saves."""
+    return Day(12, 2, {Class.TASK: load}, events, seconds, has_guard=False)
+
+
+NAMED: Final = {
+    "ci": _ci(),
+    "ci-sessions": _ci()._replace(loads={Class.WORKFLOW: 58, Class.SESSION: 17}),
+    "ci-scale-up": _ci(Event(300, Incident.SCALE_UP, 6))._replace(pods=6, loads={Class.WORKFLOW: 140}),
+    "ci-rollout": _ci(Event(300, Incident.ROLLOUT)),
+    "ci-broken-pod": _ci(Event(300, Incident.BROKEN_POD)),
+    "ci-broken-builds": _ci(Event(300, Incident.BROKEN_BUILDS)),
+    "quiet-broken-pod": _tasks(40, Event(60, Incident.BROKEN_POD), seconds=900),
+    "busy-broken-pod": _tasks(85, Event(60, Incident.BROKEN_POD), seconds=900),
+    "sudden-drain": _tasks(85, Event(60, Incident.DRAIN)),
+    "quiet-announced-drain": _tasks(40, Event(60, Incident.DRAIN, seconds=120)),
+    "busy-announced-drain": _tasks(85, Event(60, Incident.DRAIN, seconds=120)),
+    "lasting-cordon": _tasks(85, Event(60, Incident.CORDON, 2)),
+    "unguarded-rollout": _tasks(85, Event(60, Incident.ROLLOUT)),
+    "broken-rollout": _tasks(85, Event(60, Incident.BROKEN_ROLLOUT, 3)),
+    "faulty-trickle": _tasks(85, Event(60, Class.FAULTY, 120, seconds=240)),
+    "faulty-burst": _tasks(85, Event(60, Class.FAULTY, 300)),
+    "matrix-and-scale-up": Day(2, 2, {}, (Event(0, Class.MATRIX, 40), Event(90, Incident.SCALE_UP, 18))),
+    "pull-request": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.PULL_REQUEST))),
+    "urgent-job": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.URGENT_WORKFLOW))),
+    "backlog-and-broken-pod": Day(10, 2, {}, (Event(0, Incident.BROKEN_POD), Event(0, Class.LONG_TASK, 80))),
+    "function-and-drain": Day(2, 4, {Class.FUNCTION: 25, Class.TASK: 30}, (Event(180, Incident.DRAIN, 2),), 300),
+    "sessions-in-a-large-pool": Day(20, 8, {Class.TASK: 15, Class.LONG_TASK: 20, Class.SESSION: 15}),
+}
+
+
+# --- the days of seeds ------------------------------------------------------------------------------------------------
+
+_MIXES: Final = (
+    {Class.WORKFLOW: 9, Class.URGENT_WORKFLOW: 1},
+    {Class.WORKFLOW: 6, Class.TASK: 3, Class.URGENT_TASK: 1},
+    {Class.WORKFLOW: 7, Class.SESSION: 3},
+    {Class.TASK: 4, Class.LONG_TASK: 3, Class.RETRIED_TASK: 2, Class.URGENT_TASK: 1},
+    {Class.TASK: 4, Class.SESSION: 4, Class.FUNCTION: 2},
+    {Class.WORKFLOW: 4, Class.TASK: 1, Class.LONG_TASK: 1, Class.RETRIED_TASK: 1, Class.SESSION: 2, Class.FUNCTION: 1},
+)
+"""What a pool is used for, in tenths of its load."""
+
+
+def _draw(seed: int) -> Day:
+    rng = Random(f"day {seed}")
+    pods = round(2 * 20 ** rng.random())  # 2 to 40, and half of the pools have fewer than ten
+    slots = rng.choice((1, 2, 2, 2, 4, 4, 8))
+    load = rng.randint(40, 90)
+    mix = _MIXES[seed % len(_MIXES)]
+    loads = {name: load * tenths // 10 for name, tenths in mix.items()}
+
+    events = []
+    at = rng.randint(60, 400)
+    if Class.WORKFLOW in mix and rng.random() < 0.5:
+        events += [Event(at, Class.MATRIX, min(60, 8 + pods * slots)), Event(at + 30, Class.PULL_REQUEST)]
+    elif Class.TASK in mix and rng.random() < 0.5:
+        events.append(Event(at, Class.BACKLOG, min(200, 6 * pods * slots)))
+    if rng.random() < 0.25:
+        events.append(Event(0, Class.CACHED_TASK, 20, seconds=900))
+    incidents = _draw_incidents(rng, pods, slots, has_builds=Class.WORKFLOW in mix)
+    events += rng.sample(incidents, rng.choice((0, 1, 1, 2, 2)), counts=[3, 2, *[1] * (len(incidents) - 2)])
+    events = sorted(set(events), key=lambda event: (event.at, event.what))
+    return Day(pods, slots, loads, tuple(events), teams=rng.choice((0, 3)), gap=rng.choice((1, 1, 1, 3)))
+
+
+def _draw_incidents(rng: Random, pods: int, slots: int, *, has_builds: bool) -> list[Event]:
+    """Return one of each sort, the commonest two first."""
+
+    def sometime(what: Incident | Class, count: int = 1, seconds: int = 0) -> Event:
+        return Event(rng.randint(150, 600), what, count, seconds)
+
+    return [
+        sometime(Incident.DRAIN, rng.randint(1, 1 + pods // 8), seconds=rng.choice((0, 0, 120))),
+        sometime(Incident.ROLLOUT),
+        sometime(Incident.SCALE_UP, rng.randint(1, pods)),
+        sometime(Incident.SCALE_DOWN, max(1, pods // 4)),
+        sometime(Incident.BROKEN_POD),
+        sometime(Incident.BROKEN_BUILDS if has_builds else Incident.BROKEN_POD),
+        sometime(Class.FAULTY, min(200, 10 * pods * slots), seconds=rng.choice((0, 240))),
+        sometime(Incident.RESTART, seconds=rng.choice((15, 60))),
+    ]

@@ -1,0 +1,111 @@
+"""What a day has cost each class of work, how that is stored, and when it is clearly worse."""
+
+import math
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from benchmarks.days.days import Class, Incident, day_named
+from benchmarks.days.pool import Removal
+from benchmarks.days.work import Work, draw_work
+
+RELEASED: Final = Path(__file__).with_name("released.jsonl")
+REMOVALS: Final = (Incident.DRAIN, Incident.ROLLOUT, Incident.SCALE_DOWN)
+"""They are counted like classes of work. Their wait is their duration."""
+
+
+class Tally(msgspec.Struct, omit_defaults=True):
+    """The results of one class. Only work that was done has a wait."""
+
+    lost: int = 0
+    hung: int = 0
+    waits: dict[int, int] = {}
+    """How many have waited for each number of seconds."""
+
+    def __add__(self, other: "Tally") -> "Tally":
+        return Tally(self.lost + other.lost, self.hung + other.hung, Counter(self.waits) + Counter(other.waits))
+
+    @property
+    def undone(self) -> int:
+        """How many were lost or have hung."""
+        return self.lost + self.hung
+
+    @property
+    def count(self) -> int:
+        """How many there were."""
+        return self.undone + sum(self.waits.values())
+
+    @property
+    def mean(self) -> float:
+        """The mean wait, or NaN."""
+        total = sum(seconds * times for seconds, times in self.waits.items())
+        return total / sum(self.waits.values()) if self.waits else math.nan
+
+    @property
+    def p90(self) -> float:
+        """The 90th percentile of the waits, or NaN."""
+        waits = sorted(Counter(self.waits).elements())
+        return waits[math.ceil(0.9 * len(waits)) - 1] if waits else math.nan
+
+
+class Outcome(msgspec.Struct):
+    """One line of a file of outcomes."""
+
+    day: str
+    checksum: int
+    tallies: dict[str, Tally]
+
+
+Outcomes = dict[str, Outcome]
+"""By the name of the day."""
+
+
+def outcome_of(day: str, work: list[Work], removals: list[Removal]) -> Outcome:
+    """Count the results of a day that has been played."""
+    results: list[tuple[str, str, int]] = [(each.class_, each.result, each.waited) for each in work]
+    results += [(each.what, "hung" if each.seconds is None else "done", each.seconds or 0) for each in removals]
+    tallies = {}
+    for name in (*Class, *REMOVALS):
+        counts = Counter(result for class_, result, _ in results if class_ == name)
+        waits = sorted(waited for class_, result, waited in results if class_ == name and result == "done")
+        if counts and name is not Class.FAULTY:
+            tallies[name.value] = Tally(counts["lost"], counts["hung"], dict(Counter(waits)))
+    return Outcome(day, checksum_of(day), tallies)
+
+
+def checksum_of(name: str) -> int:
+    """Identify what is played, because outcomes can be compared only while their day stays as it is."""
+    day = day_named(name)
+    work = [(each.name, each.at, each.seconds) for each in draw_work(name, day)]
+    return zlib.crc32(msgspec.json.encode([day, work]))
+
+
+def total(outcomes: Iterable[Outcome], *classes: str) -> Tally:
+    """Add up some classes over some days."""
+    return sum((each.tallies[name] for each in outcomes for name in classes if name in each.tallies), Tally())
+
+
+def read(file: Path) -> Outcomes:
+    """Raises OSError or msgspec.DecodeError."""
+    return {each.day: each for each in msgspec.json.Decoder(Outcome).decode_lines(file.read_bytes())}
+
+
+def write(file: Path, outcomes: Outcomes) -> None:
+    """Write a line for each day."""
+    file.write_bytes(msgspec.json.Encoder().encode_lines(list(outcomes.values())))
+
+
+def what_is_worse(before: Outcome, after: Outcome) -> Iterator[str]:
+    """Yield each figure that has grown by more than other UIDs would explain."""
+    for name, new in after.tallies.items():
+        old = before.tallies[name]
+        if new.undone > 1.25 * old.undone + math.sqrt(old.undone):
+            yield f"{name} lost or hung {old.undone} -> {new.undone}"
+        if new.mean > 1.5 * old.mean + 15:
+            yield f"{name} mean {old.mean:.0f} -> {new.mean:.0f} s"
+        elif new.p90 > 1.5 * old.p90 + 45:
+            yield f"{name} p90 {old.p90:.0f} -> {new.p90:.0f} s"

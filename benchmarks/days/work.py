@@ -1,0 +1,142 @@
+"""Draws the work that arrives in a day. It follows from the day's name, so every scheduler gets the same."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import count, cycle
+from random import Random
+from typing import Final
+
+from benchmarks.days.days import Class, Day, Event
+from testkit.kruntimes import manifests
+from testkit.kruntimes.controller import JSON, name_of
+
+TEAM_LABEL: Final = "berth.dev/team"
+URGENT: Final = "urgent"
+BUILD_STEP: Final = "s1"
+"""The step that follows a job's checkout."""
+WORKFLOWS: Final = (Class.WORKFLOW, Class.URGENT_WORKFLOW, Class.MATRIX, Class.PULL_REQUEST)
+
+_MEAN_SECONDS: Final = {Class.LONG_TASK: 240, Class.SESSION: 240, Class.BACKLOG: 20, Class.CACHED_TASK: 10}
+_USUAL_SECONDS: Final = 25
+_LARGE_POOL_SLOTS: Final = 24
+"""In a pool with more slots, steps and short tasks last longer, so that its day does not take too long to play."""
+_RETRIES: Final = {"maxAttempts": 3, "backoff": "5s"}
+_OWN_TEAMS: Final = {Class.MATRIX: "nightly", Class.PULL_REQUEST: "web"}
+
+
+@dataclass
+class Work:
+    """One thing that a user asks for, and what has become of it."""
+
+    class_: Class
+    manifest: JSON
+    seconds: int
+    """How long it takes if it never waits."""
+    slot_seconds: int
+    at: int = 0
+    result: str = field(default="hung", init=False)
+    """Becomes `done` or `lost`."""
+    waited: int = field(default=0, init=False)
+
+    @property
+    def name(self) -> str:
+        """The name of its Run or WorkflowRun."""
+        return name_of(self.manifest)
+
+
+def draw_work(name: str, day: Day) -> list[Work]:
+    """Return the work in the order of its arrival."""
+    drawer = _Drawer(day, Random(f"work {name}"))
+    work = [each for class_, percent in day.loads.items() for each in drawer.stream(class_, percent)]
+    work += [each for event in day.events if isinstance(event.what, Class) for each in drawer.burst(event)]
+    return sorted(work, key=lambda each: each.at)
+
+
+class _Drawer:
+    def __init__(self, day: Day, rng: Random) -> None:
+        self._day = day
+        self._rng = rng
+        self._numbers = count()
+        self._has_workspace = cycle((True, False))
+        self._pace = math.sqrt(max(1, day.pods * day.slots / _LARGE_POOL_SLOTS))
+
+    def stream(self, class_: Class, percent: int) -> Iterator[Work]:
+        """Yield work that arrives at random times, and is just enough for its load. Functions come early, and stay."""
+        day = self._day
+        missing = percent / 100 * day.pods * day.slots * day.seconds
+        while missing > 0:
+            work = self._one(class_)
+            work.at = self._rng.randrange(day.seconds // 8 if class_ is Class.FUNCTION else day.seconds)
+            if self._rng.random() * work.slot_seconds < missing:
+                yield work
+            missing -= work.slot_seconds
+
+    def burst(self, event: Event) -> Iterator[Work]:
+        """Yield a matrix with the event's number of jobs, or else that many pieces of work."""
+        class_ = Class(event.what)
+        for number in range(1 if class_ is Class.MATRIX else event.count):
+            work = self._one(class_, jobs=event.count)
+            work.at = event.at + number * event.seconds // event.count
+            yield work
+
+    def _one(self, class_: Class, jobs: int = 1) -> Work:
+        name = f"{class_.name.lower().replace('_', '-')}-{next(self._numbers)}"
+        if class_ is Class.SESSION:  # the SDKs set no labels
+            seconds = self._seconds(class_)
+            return Work(class_, manifests.session(name, lease_seconds=seconds), seconds, seconds * self._day.slots)
+        if class_ is Class.FUNCTION:
+            return Work(class_, self._function(name), self._day.seconds, self._day.seconds)
+        work = self._workflow(class_, name, jobs) if class_ in WORKFLOWS else self._task(class_, name)
+        work.manifest = manifests.labelled(work.manifest, self._labels(class_))
+        return work
+
+    def _function(self, name: str) -> JSON:
+        """Every other function has a workspace, for example for its model."""
+        workspace = {"workspace": {"name": name}} if next(self._has_workspace) else {}
+        return manifests.function(name, retryPolicy=_RETRIES, **workspace)
+
+    def _task(self, class_: Class, name: str) -> Work:
+        if class_ is Class.FAULTY:
+            return Work(class_, manifests.task(name, "sleep 2; exit 1"), 2, 2)
+        seconds = self._seconds(class_)
+        retries = {"retryPolicy": _RETRIES} if class_ is Class.RETRIED_TASK else {}
+        workspace = "cache" if class_ is Class.CACHED_TASK else ""
+        return Work(class_, manifests.task(name, f"sleep {seconds}", workspace=workspace, **retries), seconds, seconds)
+
+    def _workflow(self, class_: Class, name: str, jobs: int) -> Work:
+        """The jobs of a stage need all those of the stage before. A job is a checkout, and then two to four steps."""
+        rng = self._rng
+        widths = (1, rng.randint(2, 5), 1) if class_ is Class.WORKFLOW else (jobs,)
+        specs: dict[str, JSON] = {}
+        needs: list[str] = []
+        longest_path = slot_seconds = 0
+        for stage, width in enumerate(widths):
+            steps = {f"j{stage}-{number}": self._steps(class_) for number in range(width)}
+            specs |= {job: manifests.job(*seconds, needs=needs) for job, seconds in steps.items()}
+            needs = list(steps)
+            longest_path += max(sum(seconds) + len(seconds) * self._day.gap for seconds in steps.values())
+            slot_seconds += sum(map(sum, steps.values()))
+        return Work(class_, manifests.workflow_run(name, **specs), longest_path, slot_seconds)
+
+    def _steps(self, class_: Class) -> list[int]:
+        checkout = self._rng.randint(2, 6)
+        return [checkout, *(self._seconds(class_) for _ in range(self._rng.randint(2, 4)))]
+
+    def _seconds(self, class_: Class) -> int:
+        """Durations are log-normal, and at most four times their mean."""
+        mean = _MEAN_SECONDS.get(class_, _USUAL_SECONDS * self._pace)
+        spread = 0.3 if class_ is Class.LONG_TASK else 0.8
+        return math.ceil(mean * min(4, self._rng.lognormvariate(-(spread**2) / 2, spread)))
+
+    def _labels(self, class_: Class) -> dict[str, str]:
+        """A Workflow has them only on its WorkflowRun."""
+        labels = {}
+        if class_ in _OWN_TEAMS:
+            labels[TEAM_LABEL] = _OWN_TEAMS[class_]
+        elif self._day.teams:
+            is_sweep = class_ in (Class.BACKLOG, Class.FAULTY)
+            labels[TEAM_LABEL] = f"team-{0 if is_sweep else self._rng.randrange(self._day.teams)}"
+        if class_ in (Class.URGENT_TASK, Class.URGENT_WORKFLOW):
+            labels["berth.dev/priority-class"] = URGENT
+        return labels
