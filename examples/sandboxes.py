@@ -1,7 +1,7 @@
 """Gives an agent a sandbox of kruntimes at once, or tells it to try later. See docs/tasks/sandboxes.md.
 
 kruntimes' SDK creates the Run of a sandbox through an object with the methods `create`, `get`, `replace` and `delete`.
-`TeamRuns` wraps that object.
+`TeamRuns` wraps that object. It needs kruntimes and its SDK from the main branch: 0.0.5 has no `delete`.
 """
 
 import time
@@ -56,6 +56,8 @@ class TeamRuns:
 def startable(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Return the SDK's spec as Go would write it. Otherwise the CRD refuses runtimed's write before the start."""
     written = {field: value for field, value in spec.items() if value != []}
+    if "env" in written:  # Go leaves out an empty value
+        written["env"] = [{field: value for field, value in each.items() if value} for each in spec["env"]]
     if "timeout" in spec:
         minutes, seconds = divmod(int(spec["timeout"].removesuffix("s")), 60)
         hours, minutes = divmod(minutes, 60)

@@ -79,6 +79,14 @@ def test_runtimed_can_start_what_the_wrapper_creates(seconds):
     assert sandboxes.startable(spec) == as_go_writes(spec)
 
 
+@pytest.mark.parametrize("values", [[""], ["x"], ["0", "", " "]], ids=["empty", "set", "mixed"])
+def test_runtimed_can_start_a_sandbox_with_variables(values):
+    env = [{"name": f"V{number}", "value": value} for number, value in enumerate(values)]
+    written = sandboxes.startable(as_the_sdk_writes(env=env)["spec"])
+    assert written == as_go_writes(written)
+    assert [{"value": ""} | variable for variable in written["env"]] == env
+
+
 class ScaledPool:
     """The scaler's decisions, and a Deployment whose Pods take START_SECONDS."""
 
