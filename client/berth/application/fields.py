@@ -218,11 +218,20 @@ def _mistakes_in_mode(run: Any) -> Findings:
         hint = f'did you mean "{similar_mode}"?' if similar_mode else "a mode is task, function or session"
         yield _certain_typo(path, key, hint)
 
-    # Without an apiVersion the manifest is not meant for kubectl, and may leave out what Berth does not need.
-    is_abridged = not text(run, "apiVersion") and get(run, *path) is None
+    if get(run, *path) is None and not _has_mode_elsewhere(run):
+        # Without an apiVersion the manifest is not meant for kubectl, and may leave out what Berth does not need.
+        if text(run, "apiVersion"):
+            yield path, "is missing, which kruntimes refuses after 0.0.3; for a task, write `mode: {task: {}}`"
+        return
+
     given_modes = [mode for mode in _RUN_MODES if isinstance(modes.get(mode), dict)]
-    if len(given_modes) != 1 and not unknown_keys and not is_abridged:
+    if len(given_modes) != 1 and not unknown_keys:
         yield path, Misspelling("must have exactly one of task, function and session, as in `mode: {task: {}}`")
+
+
+def _has_mode_elsewhere(run: Any) -> bool:
+    """Whether a Run without `spec.mode` was meant to have one, as `spec.session` or an empty `mode:` shows."""
+    return "mode" in mapping(run) or any(key in mapping(run, "spec") for key in ("mode", *_RUN_MODES))
 
 
 def _certain_typo(path: Path, key: str, hint: str) -> tuple[Path, str]:

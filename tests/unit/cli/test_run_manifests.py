@@ -34,7 +34,7 @@ def ask(tmp_path, *files, verb="simulate", flags=(), pods=True):
         pytest.param({"mode": {"sandbox": {}}}, "a mode is task, function or session", id="another word"),
         pytest.param({"mode": {"task": {}, "workspace": {"name": "w"}}}, "spec.mode.workspace", id="misplaced"),
         pytest.param({"modes": {"session": {}}}, 'did you mean "mode"?', id="modes"),
-        pytest.param({}, "does not name one mode", id="no mode"),
+        pytest.param({"mode": None}, "does not name one mode", id="a mode without a value"),
         pytest.param({"session": {}}, "does not name one mode", id="a session outside the mode"),
         pytest.param({"mode": {}}, "does not name one mode", id="an empty mode"),
         pytest.param({"mode": {"session": None}}, "does not name one mode", id="a session without braces"),
@@ -66,6 +66,13 @@ def test_a_wrong_mode_or_workspace_is_a_no(tmp_path, verb, flags, spec, want_tex
 def test_a_right_mode_gets_no_warning(tmp_path, manifest):
     result = ask(tmp_path, manifest, flags=["--strict"])
     assert (result.exit_code, result.stderr) == (0, "")
+
+
+@pytest.mark.parametrize(("verb", "flags"), [("simulate", ()), ("why", ("--exit-code",))], ids=["simulate", "why"])
+@pytest.mark.parametrize("spec", [{}, {"source": {"inline": "1"}, "args": ["a"]}, {"handler": "main.run"}], ids=str)
+def test_a_run_of_a_kruntimes_without_modes_fits_with_a_warning(tmp_path, verb, flags, spec):
+    result = ask(tmp_path, run(**spec), verb=verb, flags=flags)
+    assert (result.exit_code, "spec.mode: is missing" in result.stderr) == (0, True), result.output
 
 
 @pytest.mark.parametrize("pods", [True, False], ids=["old Pods", "no Pods"])
