@@ -5,17 +5,18 @@ change results, and does not log reads. Its lines contain no tokens, labels or r
 """
 
 from collections.abc import Awaitable, Mapping, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from typing_extensions import override
 
 from berth_server.api import group_results, requests, results
-from berth_server.api.errors import PlacementError
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.auth.callers import calling
 from berth_server.observability.logging import Log
 
 Answer = TypeVar("Answer")
+_NOT_LEADING: Final = frozenset({Reason.NOT_LEADER, Reason.NO_LEADER, Reason.NOT_SYNCED})
 
 
 class _AuditedCall:
@@ -34,7 +35,9 @@ class _AuditedCall:
         try:
             return await work
         except PlacementError as error:
-            self.log(error.reason.value)
+            # Drivers keep asking a standby, which has logged its state already. Like an empty Pop, that gets no line.
+            if self._verb != "pop" or error.reason not in _NOT_LEADING:
+                self.log(error.reason.value)
             raise
         except BaseException as error:
             self.log(type(error).__name__)

@@ -1,7 +1,7 @@
 """Logs the errors that the driver gets from the calls of an attempt.
 
 The errors are worded for an outside caller, and several are a normal part of scheduling. So the driver leaves some out,
-and rewords others.
+and rewords others. A lost server fails all open attempts alike, which is logged once.
 """
 
 from typing import Final
@@ -26,20 +26,33 @@ _LOG_MESSAGES: Final = {
 """What to log in place of the messages that tell a caller to try again, because the queue retries by itself."""
 _HANDOVER_REASONS: Final = frozenset({Reason.NO_LEADER, Reason.NOT_LEADER, Reason.SHUTTING_DOWN})
 """The errors that are normal while the leader changes."""
+_STATE_REASONS: Final = _HANDOVER_REASONS | {Reason.NOT_SYNCED, Reason.ATTEMPT_OVER}
+"""The errors that are about the server or this driver, and not about the item."""
 _EXPECTED_REASONS: Final = frozenset({Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM})
 """The item is a group member, is reserved by another owner, or was deleted."""
 
 
-def log_placement_error(log: Log, popped: PoppedItem, error: PlacementError) -> None:
-    """Log the error of an attempt, unless it is expected."""
-    if _is_bind_continuing(error) or _is_expected(error):
-        return
+class ErrorLog:
+    """Logs the errors of one driver's attempts."""
 
-    message = _LOG_MESSAGES.get(error.reason, error.message)
-    if error.reason in _HANDOVER_REASONS:
-        log.info(message, **log_fields(popped), reason=error.reason.value)
-    else:
-        log.warning(message, **log_fields(popped), reason=error.reason.value)
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._logged_states: set[Reason] = set()
+
+    def record_done(self) -> None:
+        """Record that an attempt has ended in order, so that the next loss of the server is logged again."""
+        self._logged_states.clear()
+
+    def record_error(self, popped: PoppedItem, error: PlacementError) -> None:
+        """Log the error of an attempt, unless it is expected, or repeats a state."""
+        if _is_bind_continuing(error) or _is_expected(error) or error.reason in self._logged_states:
+            return
+        if error.reason in _STATE_REASONS:
+            self._logged_states.add(error.reason)
+
+        message = _LOG_MESSAGES.get(error.reason, error.message)
+        write = self._log.info if error.reason in _HANDOVER_REASONS else self._log.warning
+        write(message, **log_fields(popped), reason=error.reason.value)
 
 
 def log_fields(popped: PoppedItem) -> dict[str, str]:

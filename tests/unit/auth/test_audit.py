@@ -137,3 +137,20 @@ async def test_a_write_that_is_cut_off_has_its_line() -> None:
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     assert [line["outcome"] for _, line in log.lines] == ["CancelledError"]
+
+
+@pytest.mark.parametrize(
+    ("reason", "want_lines"),
+    [(Reason.NOT_LEADER, 0), (Reason.NO_LEADER, 0), (Reason.NOT_SYNCED, 0), (Reason.PERMISSION_DENIED, 1)],
+    ids=str,
+)
+async def test_a_driver_that_waits_for_a_leader_leaves_none(reason: Reason, want_lines: int) -> None:
+    """Any other refusal of a Pop has its line, as has each refused write."""
+    service, log, front = audited()
+    service.failure = PlacementError(reason, "no.")
+    with pytest.raises(PlacementError):
+        await front.pop(max_items=1, wait=0)
+    assert len(log.lines) == want_lines
+    with pytest.raises(PlacementError):
+        await front.plan(PLAN)
+    assert len(log.lines) == want_lines + 1

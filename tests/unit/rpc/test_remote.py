@@ -131,19 +131,27 @@ async def test_a_bind_that_outlasts_its_deadline_is_repeated(monkeypatch: pytest
         assert harness.placements() == {"ns/a": "ns/p1"}
 
 
-async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The driver logs one warning, and retries until the server is available."""
+@pytest.mark.parametrize(
+    ("tries", "want_errors"),
+    [
+        pytest.param(3, [], id="a failover"),
+        pytest.param(200, ["still cannot pop from the server; retrying"], id="long"),
+    ],
+)
+async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch, tries, want_errors) -> None:
+    """The driver logs its state once, and retries until the server is available."""
     pauses: list[float] = []
 
     async def sleep(seconds: float) -> None:
         pauses.append(seconds)
+        harness.clock.advance(seconds)
 
     log = NullLog()
     async with served(run("a"), runtime_pod("p1")) as (harness, server):
         client = berth.Client(str(server.addresses[0]))
         async with client:
             popping = client.pop
-            failures = [berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no connection")] * 3
+            failures = [berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no connection")] * tries
 
             async def flaky(**arguments: float) -> object:
                 if failures:
@@ -154,8 +162,12 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
             monkeypatch.setattr("berth_server.rpc.remote.asyncio.sleep", sleep)
             popped = await RemotePlacing(client, harness.clock, log, lease=LEASE).pop(max_items=1, wait=0)
     assert [each.item.name for each in popped] == ["a"]
-    assert pauses == [0.5] * 3
-    assert [event for event, _ in log.lines] == ["cannot pop from the server; retrying", "the server answers again"]
+    assert pauses == [0.5] * tries
+    assert [event for event, _ in log.lines] == [
+        "cannot pop from the server; retrying",
+        *want_errors,
+        "the server answers again",
+    ]
 
 
 async def by_hand(harness: Harness) -> None:
