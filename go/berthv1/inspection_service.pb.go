@@ -4123,7 +4123,7 @@ type GetServerInfoResponse struct {
 	Profiles []*ProfileInfo `protobuf:"bytes,7,rep,name=profiles,proto3" json:"profiles,omitempty"`
 	// Named counts: candidates, runs, reservations, overcommitted_candidates, uncompiled_terms, ...
 	Counts map[string]int64 `protobuf:"bytes,8,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Why the driver has stopped taking items, if it has.
+	// Why the driver has stopped taking items, if it has. Only WatchQueueStats names the namespaces whose binds fail.
 	Brake string `protobuf:"bytes,9,opt,name=brake,proto3" json:"brake,omitempty"`
 	// For a cluster loaded from files, the time against which freshness is evaluated.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`

@@ -2441,7 +2441,7 @@ class GetServerInfoResponse(_message.Message):
     generation: _builtins.int
     """The current generation of the server's state, as in Snapshot."""
     brake: _builtins.str
-    """Why the driver has stopped taking items, if it has."""
+    """Why the driver has stopped taking items, if it has. Only WatchQueueStats names the namespaces whose binds fail."""
     revision: _builtins.str
     """The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known."""
     @_builtins.property

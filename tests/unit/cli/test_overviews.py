@@ -113,6 +113,23 @@ async def test_doctor_has_one_line_on_placement_beside_the_old_scheduler(monkeyp
     assert "migrating.md" in result.stdout
 
 
+@pytest.mark.parametrize(("has_right", "want"), [(True, "of namespace a"), (False, "of some Runs")], ids=str)
+async def test_doctor_names_the_paused_namespaces_if_it_may(monkeypatch, has_right, want) -> None:
+    async with serving() as rig:
+        info = replace(await rig.service.server_info(), brake="of some Runs")
+        stats = replace(await rig.service.queue_stats(), brake="of namespace a")
+
+        async def queue_stats() -> object:
+            if not has_right:
+                raise PlacementError(Reason.PERMISSION_DENIED, "no.")
+            return stats
+
+        monkeypatch.setattr(rig.service, "server_info", partial(asyncio.sleep, 0, info))
+        monkeypatch.setattr(rig.service, "queue_stats", queue_stats)
+        result = await Terminal(str(rig.server.addresses[0]))("doctor")
+    assert (result.exit_code, f"paused: {want}" in result.stdout) == (1, True), result.output
+
+
 async def test_doctor_on_a_standby_reports_the_leaders_brake(monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving() as rig:
         standby = replace(await rig.service.server_info(), leader=False, brake="")

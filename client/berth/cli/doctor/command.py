@@ -86,7 +86,8 @@ async def _examine_server(session: Session, client: "Client") -> AsyncIterator[F
         return
     yield Finding("connection", State.OK, "the server answers over TLS" if settings.ca_file else "the server answers")
 
-    if not info.leader:
+    # Only the queue's statistics name the namespaces whose binds fail.
+    if info.brake or not info.leader:
         try:
             info.brake = await _leaders_brake(session, client)
         except BerthError as error:  # `check_access` reports a missing leader or right

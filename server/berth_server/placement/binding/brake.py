@@ -33,6 +33,7 @@ from berth_server.placement.binding.failures import (
     describe_refusals,
     describe_stalls,
     describe_workload,
+    summarize_brakes,
 )
 from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS, RefusedCandidates
 from berth_server.placement.context.ingest import Ingest
@@ -258,6 +259,10 @@ class BindBrake:
     def reason(self) -> str:
         """Return which workloads are held back, with the remedy, or "" if none is."""
         return describe_brakes(self._records.causes_of_braked_tenants(), self._records.stalls_of_paused_tenants())
+
+    def summary(self) -> str:
+        """Like `reason`, without the names of tenants."""
+        return summarize_brakes([*self._records.causes_of_braked_tenants(), *self._records.stalls_of_paused_tenants()])
 
     def _was_failing(self, item: Item, workload: Workload) -> bool:
         """Whether the item was ever refused, or any item of its workload since the workload's last success."""

@@ -139,6 +139,12 @@ def describe_brakes(causes: Mapping[Tenant, BindFailure], stall_counts: Mapping[
     return "; ".join(messages[:_MOST_NAMED])
 
 
+def summarize_brakes(tenants: Iterable[Tenant]) -> str:
+    """Return a message that anybody may read. It has no cause, because a policy's name can reveal a tenant too."""
+    kinds = " and ".join(sorted({f"{tenant.kind}s" for tenant in tenants}))
+    return f"the binds of some {kinds} keep failing or hanging: `berth why` has the cause" if kinds else ""
+
+
 def _describe_namespaces(tenants: Iterable[Tenant]) -> str:
     """Return, for example, `namespace a`, or `namespaces a, b, c and 2 more`."""
     names = sorted({tenant.namespace for tenant in tenants})
