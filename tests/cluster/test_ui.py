@@ -1,6 +1,7 @@
 """`berth ui` on a real API server: as a snapshot, live with TLS and limited rights, and through a failover."""
 
 import asyncio
+import json
 import signal
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
@@ -12,6 +13,7 @@ from testkit.cluster.api import admin
 from testkit.cluster.creating import create_node, create_pod
 from testkit.cluster.identities import add_account, token_of
 from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.listing_users import kubeconfig_of
 from testkit.cluster.replicas import Pair
 from testkit.e2e.process import process
 from testkit.ui.browser import chromium, ui
@@ -44,6 +46,41 @@ async def test_a_snapshot_is_shown(bare_cluster):
     assert "cpu: needs 3, 2 free" in item
     assert "No groups" in groups or "Groups are off" in groups
     assert "Only a running Berth server" in decisions
+
+
+async def test_a_snapshot_with_the_rights_of_one_namespace(new_cluster):
+    cluster = new_cluster()
+    own = "shop"
+    async with admin(cluster) as api:
+        await api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": own}})
+        other = await api.new_namespace()
+        await add_pod(api, own, "own-pod", {"runs": 1})
+        await api.create(run_manifest(own, "mine"))
+        await api.create(run_manifest(other, "theirs"))
+    kubeconfig = kubeconfig_of(cluster, in_shop=["pods", "runs"])
+
+    def visit():
+        flags = "--cluster", "kubernetes", "--kubeconfig", kubeconfig, "--timeout", "60s"
+        with ui("ui", *flags) as served, chromium() as browser:
+            browser.open(served, "/runs")
+            assert "nodes" in browser.text(".note").lower()
+            assert browser.texts("#runs .subject") == [f"{own}/mine"]
+            browser.click(f"{own}/mine")
+            assert "own-pod" in browser.text()
+            for tab in ("Cluster", "Waiting", "What if"):
+                browser.click(tab)
+                assert (browser.text("h1"), "theirs" in browser.text()) == (tab, False)
+
+            cluster.call("POST", f"/apis/kruntimes.io/v1alpha1/namespaces/{own}/runs", run_manifest(own, "new"))
+            browser.driver.find_element("name", "manifest").send_keys(json.dumps(run_manifest(own, "tried")))
+            browser.click("Reload")
+            browser.click("Simulate")
+            assert f"Run {own}/tried: fits" in browser.text(".outcome")
+            browser.click("Runs")
+            assert sorted(browser.texts("#runs .subject")) == [f"{own}/mine", f"{own}/new"]
+            assert browser.errors() == []
+
+    await asyncio.to_thread(visit)
 
 
 async def test_a_tenant_sees_its_namespace_over_tls_and_learns_what_is_hidden(shared_cluster, tmp_path):

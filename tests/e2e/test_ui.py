@@ -1,6 +1,7 @@
 """`berth ui` in headless Chromium. The tests share one browser."""
 
 import json
+import signal
 from random import Random
 from urllib.parse import urlsplit
 
@@ -190,6 +191,7 @@ def test_the_map_tells_an_empty_label_from_none_and_nearly_full_from_full(browse
         for card, tile in (("With the label", "n1 3.9/3.99"), ("Without the label", "n2 1.99/1.93 Overcommitted")):
             browser.open(served, f"/?by={role}&resource=cpu")
             assert browser.texts(".domain h3") == ["With the label, no value", "Without the label"]
+            assert "of 1 domain" in browser.text(".stats")
             browser.click(card)
             assert browser.texts(".tile") == [tile]
             assert card in browser.text(".section-head h2")
@@ -251,6 +253,82 @@ def test_a_large_what_if_can_be_repeated_and_reloaded(browser, size):
         browser.click("Reload")
         assert (browser.text("h1"), browser.driver.current_url) == ("What if", address)
         assert "/~" not in address
+        assert typed_into(browser, "manifest") == pod_manifest("third", size)
+        has_link = "?" in address
+        assert (bool(browser.text(".outcome")), bool(browser.text("#no-link"))) == (has_link, not has_link)
+
+
+def typed_into(browser, name):
+    return browser.driver.find_element(By.NAME, name).get_property("value")
+
+
+@pytest.mark.parametrize("is_sent", [False, True], ids=["edited", "simulated"])
+def test_a_what_if_from_a_link_leaves_the_pasted_manifest(browser, is_sent):
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/what-if")
+        browser.driver.find_element(By.NAME, "manifest").send_keys("# mine")
+        browser.open(served, "/?kind=Pod&name=worker-3")
+        browser.click("Simulate a drain")
+        browser.driver.find_element(By.NAME, "add").send_keys("1")
+        if is_sent:
+            browser.click("Simulate")
+            browser.driver.back()
+            # The browser may show the page as it was left, or load it again.
+            browser.until(lambda: browser.driver.current_url == f"{served.origin}/what-if?drain=worker-3")
+            browser.until(lambda: bool(browser.text(".outcome")) == (typed_into(browser, "add") == ""))
+        browser.driver.back()
+        browser.until(lambda: browser.text("h1") == "Cluster")
+        browser.driver.back()
+        browser.until(lambda: typed_into(browser, "manifest") == "# mine")
+        assert typed_into(browser, "drain") == ""
+
+
+def test_a_result_is_shown_only_beside_its_form(browser):
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/what-if")
+        browser.click("Try an example")
+        result = browser.text(".result")
+        browser.driver.find_element(By.NAME, "add").send_keys("9")
+        assert browser.text(".result").startswith("The form has changed")
+        browser.driver.refresh()
+        browser.until(lambda: typed_into(browser, "add") == "9")
+        assert (browser.texts(".outcome"), browser.texts(".tile")) == ([], [])
+
+        browser.driver.find_element(By.CSS_SELECTOR, "[type=reset]").click()
+        browser.until(lambda: browser.text(".result") == result)
+        assert typed_into(browser, "add") == ""
+
+
+def test_a_press_on_a_link_outlasts_a_refresh_and_a_suspended_ui_is_out_of_date(browser):
+    def refreshes():
+        return browser.driver.execute_script("return performance.getEntriesByType('resource').length")
+
+    with serving("--driver", "off") as (_, address), ui("ui", "--server", address, "--timeout", "60s") as served:
+        with berth.SyncClient(address, deadline=60) as client:
+
+            def plan(name):
+                uid = client.list_pods(namespace="shop", names=[name]).pods[0].key.uid
+                client.plan(berth.pod(name, namespace="shop", uid=uid))
+
+            plan("db-0")
+            browser.open(served, "/decisions")
+            link = (By.PARTIAL_LINK_TEXT, "db-0")
+            browser.until(
+                lambda: not ActionChains(browser.driver).click_and_hold(browser.driver.find_element(*link)).perform()
+            )
+            plan("forecast")
+        before = refreshes()
+        browser.until(lambda: refreshes() >= before + 3)
+        ActionChains(browser.driver).release().perform()
+        browser.until(lambda: "db-0" in browser.text("h1"))
+
+        browser.open(served, "/decisions")
+        served.process.send_signal(signal.SIGSTOP)
+        try:
+            browser.until(lambda: browser.text("#pulse").startswith("Out of date"))
+        finally:
+            served.process.send_signal(signal.SIGCONT)
+        browser.until(lambda: browser.text("#pulse").startswith("Live"))
 
 
 def test_a_reload_and_a_step_back_keep_the_scroll_position(browser):

@@ -244,6 +244,39 @@ async def test_a_manifest_that_is_too_long_for_a_link_is_answered(serve):
     assert re.search(r"1 of 1 workload fits.*Runtime Pods.*\+1", await (await serve()).text("/what-if", form=form))
 
 
+@pytest.mark.parametrize("like", ["", "worker-2"], ids=["the most common", "a named one"])
+async def test_a_what_if_says_which_node_it_has_copied(serve, like):
+    text = await (await serve()).text(link({"manifest": racks.JOB, "add": "1", "like": like}))
+    copied = re.search(r"; added 1 like (\S+)", text)[1]
+    assert like in ("", copied)
+
+
+@pytest.mark.parametrize(
+    ("metadata", "namespace", "runtime", "want_hint", "want_replicas"),
+    [
+        pytest.param("{name: r}", "", "python", True, False, id="no namespace"),
+        pytest.param("{name: r}", "data", "python", False, False, id="the right one in the form"),
+        pytest.param("{name: r}", "shop", "python", False, True, id="another in the form"),
+        pytest.param("{name: r, namespace: shop}", "", "python", False, True, id="another in the manifest"),
+        pytest.param("{name: r}", "", "cobol", False, True, id="a Runtime without any Pods"),
+    ],
+)
+async def test_a_run_without_a_namespace_is_led_to_its_runtime(
+    serve, metadata, namespace, runtime, want_hint, want_replicas
+):
+    manifest = f"{{kind: Run, metadata: {metadata}, spec: {{runtime: {runtime}}}}}"
+    text = await (await serve()).text(link({"manifest": manifest, "namespace": namespace}))
+    assert ("Runtime python has Pods in data" in text, "spec.replicas" in text) == (want_hint, want_replicas)
+    assert ("The bars show" in text) == (namespace == "data")
+
+
+async def test_the_phase_in_a_link_has_any_case_or_is_refused(serve):
+    site = await serve()
+    assert await site.text("/runs?phase=pending") == await site.text("/runs?phase=Pending")
+    assert "<option selected>Pending" in await site.html("/runs?phase=pending")
+    assert "is one of Scheduled" in await site.text("/runs?phase=waiting", 400)
+
+
 async def test_a_bad_what_if_keeps_the_form_and_names_the_problem(serve):
     site = await serve()
     bomb = urlsafe_b64encode(zlib.compress(b" " * 2**22)).decode()

@@ -5,6 +5,7 @@ from math import ceil
 from typing import Final
 
 from berth import listing
+from berth.cli.failures import ServerError
 from berth.ui.pages.page import Page, Query, first, page_index
 from berth.ui.source import Source
 from berth.v1.inspection_service_pb2 import RunSummary
@@ -17,7 +18,10 @@ _PHASES: Final = (*_LIVE_PHASES, "Succeeded", "Failed", "Timeout", "Cancelled")
 
 async def show(source: Source, query: Query) -> Page:
     """Show one `page` of the Runs of a `namespace`, a `runtime`, a `phase` and a `team`."""
-    selection = query["namespace"], query.get("runtime", ""), query.get("phase", "")
+    phase = query.get("phase", "").capitalize()
+    if phase and phase not in _PHASES:
+        raise ServerError("INVALID_ARGUMENT", f"The phase of a Run is one of {', '.join(_PHASES)}.")
+    selection = query["namespace"], query.get("runtime", ""), phase
     reading = await source.read(("runs", *selection), lambda: _read_runs(source, *selection))
     runs = [run for run in reading.value if query.get("team", "") in ("", run.share)]
 
@@ -30,6 +34,7 @@ async def show(source: Source, query: Query) -> Page:
         "runs": runs[number * _PAGE_SIZE : (number + 1) * _PAGE_SIZE],
         "counts": Counter(run.phase for run in runs),
         "phases": _PHASES,
+        "chosen_phase": phase,
         "has_teams": any(run.share for run in reading.value) or bool(query.get("team")),
         "number": number,
         "page_count": page_count,

@@ -11,13 +11,16 @@ import re
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import Counter
+from dataclasses import replace
 from io import BytesIO
 from typing import Any, Final, NamedTuple
 
 from berth import application
+from berth.application.values import text
 from berth.cli.arguments.inputs import default_kinds
 from berth.cli.arguments.lookup import watched_kinds
 from berth.cli.failures import CliError, ServerError, skip_if_unavailable
+from berth.cli.output.table import abridged_list
 from berth.cli.simulate.cluster_changes import CandidateSpec
 from berth.cli.simulate.scenario import MAX_ADDED, Scenario
 from berth.cli.simulate.simulation_report import SimulationReport
@@ -77,19 +80,26 @@ async def show(source: Source, query: Query) -> Page:
     """Show the form, and its result if it was filled in. The manifest is `manifest`, or compressed in `m`."""
     form = {name: query.get(name, "").strip() for name in _FIELDS}
     form["manifest"] = query.get("manifest", "")
-    values: dict[str, Any] = {"form": form, "problem": "", "report": None}
+    values: dict[str, Any] = {"form": form, "problem": "", "report": None, "origin": _origin_of(query)}
 
     try:
         if "m" in query:
             form["manifest"] = _decompress_manifest(query["m"])
-        is_filled_in = "m" in query or "manifest" in query or form["drain"] != ""
-        if is_filled_in:
+        if values["origin"] != "none":
             values |= await _run_simulation(source, form)
         else:
             values["example"] = link(form | {"manifest": await _example(source, form["namespace"])})
     except (CliError, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
         values["problem"] = _in_words_of_form(error, form)
     return Page("what_if.html", "What if", values)
+
+
+def _origin_of(query: Query) -> str:
+    """Return what has filled in the form: a `post` that was too long for a link, a `link`, or `none`."""
+    if "manifest" in query and not link(query):
+        return "post"
+    is_filled_in = "m" in query or "manifest" in query or query.get("drain", "").strip()
+    return "link" if is_filled_in else "none"
 
 
 def _in_words_of_form(error: CliError | BerthError, form: Query) -> str:
@@ -165,21 +175,51 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
     report = await scenario.ask(source.client, profile="")
     results = report.results()
+    if report.answer.added and not report.conclusion:  # a search for `auto` has named the Node already
+        copies = ", ".join(f"{addition.count} like {addition.like}" for addition in report.answer.added)
+        report = replace(report, conclusion=f"added {copies}")
+
+    hints = [] if form["namespace"] else await _namespace_hints(source, report)
+    has_remedies = not hints  # they would add Pods to a Runtime that does not exist
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
     maps = []
     with skip_if_unavailable(notes, "the map"):
         maps = await maps_of_simulation(source, report, {node.name for node in drained_nodes})
 
-    details = [outline(lines) for lines in report.details(remedies=True)]
+    details = [outline(lines) for lines in report.details(remedies=has_remedies)]
     return {
         "report": report,
         "maps": maps,
         "notes": notes,
         "summary": report.summary(),
         "results": list(zip(results, details, strict=True)),
-        "remedies": outline(report.overall_remedy_lines()),
+        "hints": hints,
+        "remedies": outline(report.overall_remedy_lines() if has_remedies else []),
     }
+
+
+async def _namespace_hints(source: Source, report: SimulationReport) -> list[str]:
+    """Return a hint for each Runtime that Runs may have missed only because they name no namespace."""
+    runtimes = set()
+    for workload, results in report.steps_by_workload():
+        if workload is not None and any(result.reason == "NoRuntimePods" for result in results):
+            bodies = [entry.origin.source.body for part in workload.parts for entry in part]
+            runtimes |= {text(body, "spec", "runtime") for body in bodies if not text(body, "metadata", "namespace")}
+
+    hints = []
+    for runtime in sorted(runtimes - {""}):
+        try:
+            page = await source.client.list_runtimes(names=[runtime])
+        except PermissionDeniedError:
+            where = "may be in another namespace"
+        else:
+            namespaces = [each.namespace for each in page.runtimes if each.pods]
+            if not namespaces:
+                continue
+            where = f"has Pods in {abridged_list(namespaces, 80)}"
+        hints.append(f"The Run names no namespace, and Runtime {runtime} {where}. Fill in the field Namespace.")
+    return hints
 
 
 def _parse_manifest(manifest: str, namespace: str) -> application.Application:
@@ -239,6 +279,8 @@ async def maps_of_simulation(source: Source, report: SimulationReport, drained_n
     maps = []
     for pool, results in _results_by_pool(report, drained_nodes).items():
         reading = await inventory_of(source, pool.kind, pool.namespace)
+        if not reading.value.candidates:
+            continue
         layout = map_of(reading.value, resource=_first_lacking_resource(results), by=_first_topology_key(results))
 
         if pool == _NODES:

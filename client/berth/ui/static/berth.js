@@ -24,18 +24,47 @@ function showLoading() {
   });
 }
 
-// Keeps what was typed into the what-if form while this browser tab is open. A link that fills in the form takes
-// precedence, unless the draft is an edit of that very link.
+// Keeps what was typed into the what-if form while this browser tab is open, and hides a result that it did not give.
+// Each link that fills in the form has a draft of its own. The empty form starts with what was last submitted.
 function keepDraft(form) {
-  const query = new URLSearchParams(location.search);
-  const save = (link) => (sessionStorage.draft = JSON.stringify({ link, fields: [...new FormData(form)] }));
-  const draft = JSON.parse(sessionStorage.draft ?? "null");
-  const isFilledIn = query.has("m") || query.has("drain");
-  if (draft && (!isFilledIn || draft.link === query.toString())) {
-    for (const [name, value] of draft.fields) form.elements[name].value = value;
+  const fields = [...form.querySelectorAll("[name]")];
+  const typed = () => JSON.stringify(fields.map((field) => field.value));
+  const isEdited = () => fields.some((field) => field.value !== field.defaultValue);
+  const key = `draft ${form.dataset.origin === "link" ? location.search : ""}`;
+  const isEmptyForm = form.dataset.origin === "none";
+  const noLink = document.getElementById("no-link");
+
+  function showState() {
+    form.parentElement.classList.toggle("edited", isEdited());
+    noLink.hidden = typed() !== sessionStorage.sentWithoutLink;
   }
-  form.addEventListener("input", () => save(query.toString()));
-  form.addEventListener("submit", () => save(null));
+
+  function save() {
+    showState();
+    sessionStorage[key] = typed();
+  }
+
+  // A draft is kept until its answer has arrived.
+  const withoutSpaces = (text) => text?.replaceAll(" ", ""); // the server trims the fields
+  if (!isEmptyForm && withoutSpaces(sessionStorage[sessionStorage.sentFrom]) === withoutSpaces(typed())) {
+    sessionStorage.removeItem(sessionStorage.sentFrom);
+    sessionStorage.removeItem("sentFrom");
+  }
+  if (form.dataset.origin === "post") {
+    sessionStorage.sent = sessionStorage.sentWithoutLink = typed();
+  } else {
+    const draft = sessionStorage[key] ?? (isEmptyForm ? sessionStorage.sent : undefined);
+    JSON.parse(draft ?? "[]").forEach((value, index) => (fields[index].value = value));
+  }
+
+  showState();
+  addEventListener("pageshow", showState);
+  form.addEventListener("input", save);
+  form.addEventListener("reset", () => setTimeout(save)); // the event comes before the change
+  form.addEventListener("submit", () => {
+    sessionStorage.sent = typed();
+    sessionStorage.sentFrom = key;
+  });
 }
 
 // Replaces the content, and keeps the keyboard focus and the scroll position of tables.
@@ -49,12 +78,16 @@ function replace(live, fresh) {
   [...live.querySelectorAll("a, [id]")].find(same)?.focus({ preventScroll: true });
 }
 
+// A suspended `berth ui` still accepts connections, so a refresh neither ends nor fails.
+const SLOW_REFRESH_SECONDS = 10;
+
 function follow(live, pulse, offline) {
   const startedWithError = document.getElementById("problem") !== null;
   let shown = live.innerHTML;
   let readAt = Date.now() - live.dataset.age * 1000;
   let problem = "";
   let isPaused = false;
+  let isPressing = false;
 
   function showState() {
     const age = Math.round((Date.now() - readAt) / 1000);
@@ -91,7 +124,8 @@ function follow(live, pulse, offline) {
       location.replace(withSecretPath(location));
     } else {
       problem = "";
-      if (isPaused || isSelecting()) return wait;
+      // A browser drops a click if the link is replaced between the press and the release.
+      if (isPaused || isPressing || isSelecting()) return wait;
       readAt = Date.now() - fresh.dataset.age * 1000;
       if (fresh.innerHTML !== shown) {
         shown = fresh.innerHTML;
@@ -107,11 +141,16 @@ function follow(live, pulse, offline) {
   }
 
   async function tick() {
+    const slow = setTimeout(() => (problem ||= "Waiting for berth ui to answer."), SLOW_REFRESH_SECONDS * 1000);
     const wait = isPaused || document.hidden ? 0.5 : await refresh();
+    clearTimeout(slow);
     showState();
     setTimeout(tick, wait * 1000);
   }
 
+  for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"]) {
+    addEventListener(type, ({ buttons }) => (isPressing = buttons !== 0));
+  }
   pulse.addEventListener("click", () => {
     isPaused = !isPaused;
     showState();
