@@ -104,8 +104,8 @@ type SimulateRequest struct {
 	// Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
 	// are placed in addition. Cannot be combined with any kind of copies.
 	Update bool `protobuf:"varint,8,opt,name=update,proto3" json:"update,omitempty"`
-	// With `update`, change only how existing Pods are replaced. A workload without Pods is placed as without `update`,
-	// unless it is paused, and only `preempt` or a drain evicts.
+	// With `update`, keep two rules of a simulation without it: only `preempt` or a drain evicts, and a suspended Job or
+	// CronJob counts as resumed.
 	OnlyExisting bool `protobuf:"varint,9,opt,name=only_existing,json=onlyExisting,proto3" json:"only_existing,omitempty"`
 	// With `remedies`, leave out the Runs that already wait, as the simulation does. Otherwise those are placed first.
 	IgnorePending bool `protobuf:"varint,10,opt,name=ignore_pending,json=ignorePending,proto3" json:"ignore_pending,omitempty"`

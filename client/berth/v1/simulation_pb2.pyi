@@ -79,8 +79,8 @@ class SimulateRequest(_message.Message):
     are placed in addition. Cannot be combined with any kind of copies.
     """
     only_existing: _builtins.bool
-    """With `update`, change only how existing Pods are replaced. A workload without Pods is placed as without `update`,
-    unless it is paused, and only `preempt` or a drain evicts.
+    """With `update`, keep two rules of a simulation without it: only `preempt` or a drain evicts, and a suspended Job or
+    CronJob counts as resumed.
     """
     ignore_pending: _builtins.bool
     """With `remedies`, leave out the Runs that already wait, as the simulation does. Otherwise those are placed first."""

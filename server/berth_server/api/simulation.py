@@ -139,7 +139,7 @@ class SimulateRequest(Frozen):
     update: bool = False
     """Whether a workload that exists replaces its Pods."""
     only_existing: bool = False
-    """Whether an update leaves all else as without it: new workloads are just placed, and no rollout evicts unasked."""
+    """Whether an update evicts only with `preempt`, and treats suspended workloads as resumed."""
     ignore_pending: bool = False
     """Whether a remedy need not make room for the Runs that already wait."""
 

@@ -140,8 +140,11 @@ APPS_KINDS: Final = (*_STRATEGY_RULES, "ReplicaSet")
 REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 
-def read_update_policy(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
-    """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint."""
+def read_update_policy(owner: JSON, field: str, complain: Complain, *, as_resumed: bool = False) -> UpdatePolicy:
+    """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint.
+
+    With `as_resumed`, a suspended Job or CronJob runs like any other.
+    """
     kind = str(owner.get("kind"))
     spec = at(owner, "spec")
     policy = _read_strategy(kind, spec, f"{field}.spec", complain)
@@ -150,12 +153,13 @@ def read_update_policy(owner: JSON, field: str, complain: Complain) -> UpdatePol
     annotations = at(owner, "metadata", "annotations")
     hooks = hooks_of(owner)
     admitted = admitted_spec(owner)
+    is_suspended = _stays_suspended(kind, owner) and not as_resumed
     return replace(
         policy,
         first_ordinal=first_ordinal if type(first_ordinal) is int else 0,
         is_parallel=spec.get("podManagementPolicy") == "Parallel",
         is_paused=spec.get("paused") is True,
-        phase=_release_phase(kind, owner),
+        phase=ReleasePhase.NEVER if is_suspended else _release_phase(kind, owner),
         template=msgspec.json.encode(spec.get("template")),
         spec=msgspec.json.encode(spec | {"template": None}),
         is_hook="helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations,
@@ -216,10 +220,7 @@ def hooks_of(manifest: JSON) -> set[str]:
 
 
 def _release_phase(kind: str, owner: JSON) -> ReleasePhase:
-    """Return when the Pods of a workload run."""
-    if _stays_suspended(kind, owner):
-        return ReleasePhase.NEVER
-
+    """Return when the Pods of a workload run, unless it is suspended."""
     hooks = hooks_of(owner)
     if hooks and hooks.isdisjoint(_UPGRADE_HOOKS):
         return ReleasePhase.NEVER  # for example, the hook `test`

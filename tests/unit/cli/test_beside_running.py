@@ -1,4 +1,4 @@
-"""A running workload in the input changes only how that workload is placed."""
+"""With a running workload, the input is an update that evicts only if asked, and resumes what is suspended."""
 
 import json
 from random import Random
@@ -30,9 +30,9 @@ def with_priority(pod_template):
     return put(pod_template, ("spec", "priorityClassName"), "high")
 
 
-def random_workload(rng, name):
+def random_workload(rng, name, *, may_be_urgent=True):
     pod = put(template(rng.choice("1123")), ("metadata", "labels"), {"app": name})
-    pod = with_priority(pod) if rng.random() < 0.5 else pod
+    pod = with_priority(pod) if may_be_urgent and rng.random() < 0.5 else pod
     count = rng.randint(1, 2)
     suspend = rng.random() < 0.3
     job_spec = {"parallelism": count, "template": pod}
@@ -47,14 +47,14 @@ def random_workload(rng, name):
     return put(made, ("metadata", "name"), name)
 
 
-def random_bystander(rng, node):
+def random_bystander(rng, node, *, may_end=True):
     pod = pod_json(f"other-{node}", cpu=rng.choice("123"), on=node)
-    return put(pod, ("metadata", "deletionTimestamp"), ago(-30)) if rng.random() < 0.3 else pod
+    return put(pod, ("metadata", "deletionTimestamp"), ago(-30)) if may_end and rng.random() < 0.3 else pod
 
 
-def outcomes(cluster, *manifests):
+def outcomes(cluster, *manifests, flags=""):
     """Return the exit code, and how many Pods each new workload places and evicts."""
-    result = ask(cluster, "simulate -o json", *manifests)
+    result = ask(cluster, f"simulate -o json {flags}", *manifests)
     assert result.exit_code in (0, 3), result.output
     assert "victimCount" not in result.stdout
     workloads = json.loads(result.stdout)["workloads"]
@@ -62,12 +62,49 @@ def outcomes(cluster, *manifests):
 
 
 @pytest.mark.costly
-def test_new_workloads_get_the_same_verdicts_beside_an_unchanged_one(tmp_path, seed):
+def test_a_new_workload_gets_the_same_verdict_beside_an_unchanged_one(tmp_path, seed):
     rng = Random(seed)
     for _ in range(40):
+        cluster = cluster_with(tmp_path, *(random_bystander(rng, node, may_end=False) for node in ("n1", "n2")))
+        new = random_workload(rng, "new")
+        assert outcomes(cluster, UNCHANGED, new) == outcomes(cluster, new), (cluster.path.read_text(), new)
+
+
+@pytest.mark.costly
+def test_the_verdicts_are_those_of_an_update_that_resumes_everything(tmp_path, seed):
+    rng = Random(seed)
+    for _ in range(25):
         cluster = cluster_with(tmp_path, random_bystander(rng, "n1"), random_bystander(rng, "n2"))
-        new = [random_workload(rng, f"new{number}") for number in range(rng.randint(1, 3))]
-        assert outcomes(cluster, UNCHANGED, *new) == outcomes(cluster, *new), (cluster.path.read_text(), new)
+        old = rng.choice([UNCHANGED, release(cpu="1")])
+        new = [random_workload(rng, f"new{number}", may_be_urgent=False) for number in range(rng.randint(1, 3))]
+        resumed = [put(each, ("spec", "suspend"), False) if "Job" in each["kind"] else each for each in new]
+        want = outcomes(cluster, old, *resumed, flags="--update")
+        assert outcomes(cluster, old, *new) == want, (cluster.path.read_text(), old, new)
+
+
+def one_cpu(name, hook=None):
+    pod = put(template("1"), ("metadata", "labels"), {"app": name})
+    if hook is None:
+        return release(name=name, replicas=1, template=pod, selector={"matchLabels": {"app": name}})
+    return put(job(hook), ("metadata", "name"), name) | {"apiVersion": "batch/v1", "spec": {"template": pod}}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("others", "want_passes"),
+    [
+        pytest.param([], True, id="the rollout alone"),
+        pytest.param([one_cpu("api")], False, id="a new Deployment may take the capacity for the surge"),
+        pytest.param([one_cpu("a", "pre-upgrade"), one_cpu("b", "post-upgrade")], True, id="hooks before and after"),
+        pytest.param([one_cpu("a", "pre-upgrade"), one_cpu("b", "pre-upgrade")], True, id="two hooks before"),
+        pytest.param([one_cpu("a", "test"), one_cpu("b", "pre-install")], True, id="hooks of no upgrade"),
+        pytest.param([put(one_cpu("a", "pre-upgrade"), ("spec", "parallelism"), 2)], False, id="a large hook"),
+    ],
+)
+def test_new_workloads_start_when_kubectl_or_helm_would_start_them(tmp_path, others, want_passes):
+    cluster = cluster_with(tmp_path, pod_json("a", cpu="3", on="n1"), pod_json("b", cpu="2", on="n2"))
+    result = ask(cluster, "simulate --strict --timeout 120s", release(cpu="1"), *others)
+    assert (result.exit_code == 0) is want_passes, result.output
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,6 @@ Say that a step places Deployment `web`, and `web` runs with 3 Pods. What happen
 - With `update`, `forecast/` plays the rollout, if Berth has a model of the controller (`has_rollout`).
 - With `update` and no model, as for a gang or a custom resource, the old Pods are all removed before the step is
   placed. The result has a caveat about that.
-
-With `only_existing`, a workload that has no Pods (`is_new`) takes no part in the update, and is just placed.
 """
 
 from collections.abc import Sequence
@@ -142,13 +140,6 @@ class ExistingPods:
         if workload is None or names_running_pod:
             return result
         return replace(result, existing=len(workload.running_beside_tree()))
-
-    def is_new(self, step: Step) -> bool:
-        """Whether the step's workload has no Pods to replace. A paused one is not new: only a forecast knows it."""
-        if step.update is not None and step.update.is_paused:
-            return False
-        workloads = [self._by_owner[what.namespace, step.owner or what.source] for what, _ in self._manifests(step)]
-        return not any(workload.existing for workload in workloads)
 
     def has_rollout(self, step: Step) -> bool:
         """Whether Berth has a model of the step's controller: that of a built-in kind whose Pods have no group."""

@@ -169,7 +169,9 @@ def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations
     applied = _apply_manifest(manifest, manifest_field, check)
     # Without `update`, a strategy that the API server refuses is a verdict and no error. `only_existing` keeps that.
     complain = no_complaint if request.only_existing and refusal_of_manifest(manifest) else check.add
-    update = read_update_policy(manifest, manifest_field, complain) if request.update else None
+    update = None
+    if request.update:
+        update = read_update_policy(manifest, manifest_field, complain, as_resumed=request.only_existing)
 
     # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     if manifest.get("kind") == "DaemonSet":
