@@ -154,12 +154,13 @@ def read_update_policy(owner: JSON, field: str, complain: Complain, *, as_resume
     hooks = hooks_of(owner)
     admitted = admitted_spec(owner)
     is_suspended = _stays_suspended(kind, owner) and not as_resumed
+    phase = ReleasePhase.NEVER if is_suspended else _release_phase(kind, owner)
     return replace(
         policy,
         first_ordinal=first_ordinal if type(first_ordinal) is int else 0,
         is_parallel=spec.get("podManagementPolicy") == "Parallel",
         is_paused=spec.get("paused") is True,
-        phase=ReleasePhase.NEVER if is_suspended else _release_phase(kind, owner),
+        phase=phase,
         template=msgspec.json.encode(spec.get("template")),
         spec=msgspec.json.encode(spec | {"template": None}),
         is_hook="helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations,

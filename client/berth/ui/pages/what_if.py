@@ -174,41 +174,42 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     # The page answers as `berth simulate` does, in which other Pending work takes no capacity.
     scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
     report = await scenario.ask(source.client, profile="")
-    results = report.results()
-    if report.answer.added and not report.conclusion:  # a search for `auto` has named the Node already
-        copies = ", ".join(f"{addition.count} like {addition.like}" for addition in report.answer.added)
-        report = replace(report, conclusion=f"added {copies}")
-
-    hints = [] if form["namespace"] else await _namespace_hints(source, report)
-    has_remedies = not hints  # they would add Pods to a Runtime that does not exist
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
     maps = []
     with skip_if_unavailable(notes, "the map"):
         maps = await maps_of_simulation(source, report, {node.name for node in drained_nodes})
 
+    outcome = _outcome_of(_naming_copied_nodes(report), await _namespace_hints(source, report, form))
+    return {"maps": maps, "notes": notes, **outcome}
+
+
+def _outcome_of(report: SimulationReport, hints: list[str]) -> dict[str, Any]:
+    """Return the template's values for the card with the results."""
+    has_remedies = not hints  # they would add Pods to a Runtime that does not exist
     details = [outline(lines) for lines in report.details(remedies=has_remedies)]
     return {
         "report": report,
-        "maps": maps,
-        "notes": notes,
         "summary": report.summary(),
-        "results": list(zip(results, details, strict=True)),
+        "results": list(zip(report.results(), details, strict=True)),
         "hints": hints,
         "remedies": outline(report.overall_remedy_lines() if has_remedies else []),
     }
 
 
-async def _namespace_hints(source: Source, report: SimulationReport) -> list[str]:
-    """Return a hint for each Runtime that Runs may have missed only because they name no namespace."""
-    runtimes = set()
-    for workload, results in report.steps_by_workload():
-        if workload is not None and any(result.reason == "NoRuntimePods" for result in results):
-            bodies = [entry.origin.source.body for part in workload.parts for entry in part]
-            runtimes |= {text(body, "spec", "runtime") for body in bodies if not text(body, "metadata", "namespace")}
+def _naming_copied_nodes(report: SimulationReport) -> SimulationReport:
+    if report.conclusion or not report.answer.added:  # a search for `auto` has named the Node already
+        return report
+    copies = ", ".join(f"{addition.count} like {addition.like}" for addition in report.answer.added)
+    return replace(report, conclusion=f"added {copies}")
 
+
+async def _namespace_hints(source: Source, report: SimulationReport, form: Query) -> list[str]:
+    """Return a hint for each Runtime that Runs may have missed only because they name no namespace."""
+    if form["namespace"]:
+        return []
     hints = []
-    for runtime in sorted(runtimes - {""}):
+    for runtime in sorted(_missed_runtimes(report)):
         try:
             page = await source.client.list_runtimes(names=[runtime])
         except PermissionDeniedError:
@@ -220,6 +221,16 @@ async def _namespace_hints(source: Source, report: SimulationReport) -> list[str
             where = f"has Pods in {abridged_list(namespaces, 80)}"
         hints.append(f"The Run names no namespace, and Runtime {runtime} {where}. Fill in the field Namespace.")
     return hints
+
+
+def _missed_runtimes(report: SimulationReport) -> set[str]:
+    """Return the Runtimes of the Runs that name no namespace, and have found no Runtime Pod."""
+    runtimes = set()
+    for workload, results in report.steps_by_workload():
+        if workload is not None and any(result.reason == "NoRuntimePods" for result in results):
+            bodies = [entry.origin.source.body for part in workload.parts for entry in part]
+            runtimes |= {text(body, "spec", "runtime") for body in bodies if not text(body, "metadata", "namespace")}
+    return runtimes - {""}
 
 
 def _parse_manifest(manifest: str, namespace: str) -> application.Application:
