@@ -131,27 +131,19 @@ async def test_a_bind_that_outlasts_its_deadline_is_repeated(monkeypatch: pytest
         assert harness.placements() == {"ns/a": "ns/p1"}
 
 
-@pytest.mark.parametrize(
-    ("tries", "want_errors"),
-    [
-        pytest.param(3, [], id="a failover"),
-        pytest.param(200, ["still cannot pop from the server; retrying"], id="long"),
-    ],
-)
-async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch, tries, want_errors) -> None:
-    """The driver logs its state once, and retries until the server is available."""
+async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The driver logs one warning, and retries until the server is available."""
     pauses: list[float] = []
 
     async def sleep(seconds: float) -> None:
         pauses.append(seconds)
-        harness.clock.advance(seconds)
 
     log = NullLog()
     async with served(run("a"), runtime_pod("p1")) as (harness, server):
         client = berth.Client(str(server.addresses[0]))
         async with client:
             popping = client.pop
-            failures = [berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no connection")] * tries
+            failures = [berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no connection")] * 3
 
             async def flaky(**arguments: float) -> object:
                 if failures:
@@ -162,12 +154,8 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
             monkeypatch.setattr("berth_server.rpc.remote.asyncio.sleep", sleep)
             popped = await RemotePlacing(client, harness.clock, log, lease=LEASE).pop(max_items=1, wait=0)
     assert [each.item.name for each in popped] == ["a"]
-    assert pauses == [0.5] * tries
-    assert [event for event, _ in log.lines] == [
-        "cannot pop from the server; retrying",
-        *want_errors,
-        "the server answers again",
-    ]
+    assert pauses == [0.5] * 3
+    assert [event for event, _ in log.lines] == ["cannot pop from the server; retrying", "the server answers again"]
 
 
 async def by_hand(harness: Harness) -> None:
@@ -237,20 +225,28 @@ async def test_a_slow_plan_is_not_overtaken() -> None:
         assert [(await each).WhichOneof("result") for each in (first, second)] == ["reserved", "unschedulable"]
 
 
-@pytest.mark.parametrize(("failures", "want_errors"), [(2, 0), (3, 1), (7, 3)], ids=["failover", "outage", "long"])
-async def test_a_driver_without_a_server_keeps_logging_errors(failures, want_errors, monkeypatch):
+@pytest.mark.parametrize(
+    ("failures", "standby_answers", "want_errors"),
+    [(2, 0, 0), (3, 0, 1), (7, 0, 1), (7, 4, 2)],
+    ids=["failover", "outage", "long", "a standby that then fails"],
+)
+async def test_a_driver_without_a_server_logs_one_error(failures, standby_answers, want_errors, monkeypatch):
     clock, log, errors = FakeClock(), NullLog(), NullLog()
     log.error = errors.error
     back_at = clock.monotonic() + 10 * failures
+    standby_until = clock.monotonic() + 10 * standby_answers
 
     class Unreachable:
         async def pop(self, **_):
             if clock.monotonic() >= back_at:
                 return []
             clock.advance(10)
+            if clock.monotonic() <= standby_until:
+                raise berth.BerthError(grpc.StatusCode.FAILED_PRECONDITION, "a standby", reason="NOT_LEADER")
             raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "bad certificate")
 
     monkeypatch.setattr("berth_server.rpc.remote._RETRY_SECONDS", 0)
     await RemotePlacing(Unreachable(), clock, log, lease=LEASE).pop(max_items=1, wait=20)
-    assert [values for _, values in errors.lines] == [{"reason": "bad certificate"}] * want_errors
+    assert len(errors.lines) == want_errors
+    assert all(values == {"reason": "bad certificate"} for _, values in errors.lines[-1:])
     assert log.lines[-1] == ("the server answers again", {})
