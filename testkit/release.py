@@ -10,11 +10,11 @@ from testkit.programs import needs
 COMMIT: Final = "89ee6e25"
 
 
-def export(folder: Path, *paths: str) -> None:
+def export(folder: Path, *paths: str, commit: str = COMMIT) -> None:
     """Write the release's files below `paths`, or all of them, into `folder`."""
-    command = [needs.tool("git", "install git"), "-C", ROOT, "archive", COMMIT, *paths]
+    command = [needs.tool("git", "install git"), "-C", ROOT, "archive", commit, *paths]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
-        needs.skip(f"this checkout lacks the commit {COMMIT}")
+        needs.skip(f"this checkout lacks the commit {commit}")
     folder.mkdir(exist_ok=True)
     subprocess.run([needs.tool("tar", "install tar"), "-x", "-C", folder], input=archive.stdout, check=True)

@@ -1,6 +1,7 @@
-"""Runs the chart's guard as two processes with its own account, and points the chart's webhooks at them."""
+"""Runs the chart's guard as two processes with its own account, behind the chart's Services."""
 
 import base64
+import re
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -8,8 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from testkit.chart.installed import NAMESPACE, account_token
-from testkit.chart.rendering import Rendered
-from testkit.cluster.admission import CONFIGURATIONS
+from testkit.chart.rendering import Json, Rendered
 from testkit.cluster.kubeconfigs import kubeconfig, unverified
 from testkit.cluster.processes import Cluster, Process
 from testkit.cluster.processes import unverified as unverified_tls
@@ -17,48 +17,65 @@ from testkit.e2e.process import COMMAND
 from testkit.programs.ports import free_port
 
 NAME: Final = "berth-guard"
+SECRET: Final = f"/api/v1/namespaces/{NAMESPACE}/secrets/{NAME}-credentials"
+
+
+class Replica(Process):
+    """What a kubelet would run for one Pod of the guard's StatefulSet. It listens on loopback."""
+
+    def __init__(self, cluster: Cluster, name: str, pod: Json, folder: Path, metrics: str = "off", command=COMMAND):
+        self.name = name
+        self.port = free_port()
+        self._cluster = cluster
+        own = folder / f"{name}-{self.port}"
+        own.mkdir()
+        for volume in pod["spec"].get("volumes", ()):
+            secret = volume["secret"]
+            stored = cluster.call("GET", f"/api/v1/namespaces/{NAMESPACE}/secrets/{secret['secretName']}")
+            for file, data in stored["data"].items():
+                (own / file).write_bytes(base64.b64decode(data))
+
+        source = kubeconfig(own, unverified(cluster), guard={"token": account_token(cluster, NAME)})
+        (container,) = pod["spec"]["containers"]
+        arguments = [re.sub(r"=(/dev/shm|/etc/berth/\w+)/", f"={own}/", argument) for argument in container["args"]]
+        flags = (f"--kubeconfig={source}", f"--listen=127.0.0.1:{self.port}", f"--metrics-listen={metrics}")
+        super().__init__([command, *arguments, *flags], folder / f"{name}.log")
+
+    def join_service(self) -> None:
+        """Wait until it is ready, and make it the endpoint of its Service."""
+        self.wait_until(lambda: is_ready(self.port))
+        metadata = {"namespace": NAMESPACE, "name": self.name, "labels": {"kubernetes.io/service-name": self.name}}
+        endpoints = {
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": metadata,
+            "addressType": "IPv4",
+            "endpoints": [{"addresses": ["127.0.0.1"], "conditions": {"ready": True}}],
+            "ports": [{"name": "webhook", "port": self.port, "protocol": "TCP"}],
+        }
+        self._cluster.preload([(f"endpointslices/{NAMESPACE}/{self.name}", endpoints)])  # the API rejects loopback
 
 
 @contextmanager
-def guarding(cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = "off") -> Iterator[list[Process]]:
-    """Yield the replicas of an installed release once they are ready. They listen on loopback.
+def guarding(cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = "off") -> Iterator[list[Replica]]:
+    """Yield the replicas of an installed release once they are ready.
 
     `metrics` is the address of the first replica's metrics.
     """
-    own = folder / "guard"
-    own.mkdir()
-    for file, data in rendered.named("Secret", NAME)["data"].items():
-        (own / file).write_bytes(base64.b64decode(data))
-    source = kubeconfig(own, unverified(cluster), guard={"token": account_token(cluster, NAME)})
-    (container,) = rendered["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    arguments = [argument.replace("/etc/berth/guard", str(own)) for argument in container["args"]]
-    ports = {f"{NAME}-{number}": free_port() for number in range(2)}
-    _route(cluster, ports)
-
+    template = rendered["StatefulSet"]["spec"]["template"]
     with ExitStack() as stack:
         replicas = []
-        for name, port in ports.items():
-            own_metrics = "off" if replicas else metrics
-            flags = (f"--kubeconfig={source}", f"--listen=127.0.0.1:{port}", f"--metrics-listen={own_metrics}")
-            replica = Process([COMMAND, *arguments, *flags], folder / f"{name}.log")
+        for name in (f"{NAME}-0", f"{NAME}-1"):
+            replica = Replica(cluster, name, template, folder, "off" if replicas else metrics)
             replica.start()
             stack.callback(replica.kill)
             replicas.append(replica)
             # `doctor` looks for these Pods.
-            template = rendered["StatefulSet"]["spec"]["template"]
             pod = {"metadata": template["metadata"] | {"name": name}, "spec": template["spec"]}
             cluster.call("POST", f"/api/v1/namespaces/{NAMESPACE}/pods", pod)
-        for replica, port in zip(replicas, ports.values(), strict=True):
-            replica.wait_until(lambda port=port: is_ready(port))
+        for replica in replicas:
+            replica.join_service()
         yield replicas
-
-
-def _route(cluster: Cluster, ports: dict[str, int]) -> None:
-    configuration = cluster.call("GET", f"{CONFIGURATIONS}/{NAME}")
-    for webhook in configuration["webhooks"]:
-        service = webhook["clientConfig"].pop("service")
-        webhook["clientConfig"]["url"] = f"https://127.0.0.1:{ports[service['name']]}{service['path']}"
-    cluster.call("PUT", f"{CONFIGURATIONS}/{NAME}", configuration)
 
 
 def is_ready(port: int) -> bool:

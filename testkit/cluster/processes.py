@@ -35,6 +35,8 @@ _ALONE: Final = (
     # The reconciler would reject 127.0.0.1 as the endpoint of the Service `kubernetes`.
     "--endpoint-reconciler-type=none",
     "--disable-admission-plugins=ServiceAccount",
+    # No kube-proxy runs, so a webhook is called at an endpoint of its Service.
+    "--enable-aggregator-routing",
 )
 # Sets PR_SET_PDEATHSIG to SIGKILL, so that the program dies with a test process that is killed before its teardown.
 _LAUNCHER: Final = "import ctypes, os, sys; ctypes.CDLL(None).prctl(1, 9); os.execv(sys.argv[1], sys.argv[1:])"

@@ -24,7 +24,7 @@ from testkit.cluster import runtime
 from testkit.cluster.admission import CONFIGURATIONS
 from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.controllers import OWN_ACCOUNTS, controlling
-from testkit.cluster.guard import NAME, guarding
+from testkit.cluster.guard import NAME, Replica, guarding
 from testkit.cluster.polling import events_of
 from testkit.cluster.processes import Cluster, Process
 from testkit.cluster.terminal import Terminal
@@ -50,7 +50,7 @@ class Stage:
     cluster: Cluster
     pool: runtime.Pool
     server: Process
-    replicas: list[Process]
+    replicas: list[Replica]
     terminal: Terminal
     rng: Random
     numbers: count = field(default_factory=count)
@@ -282,14 +282,13 @@ async def test_a_refused_removal_of_the_guard_can_be_repeated(stage, removal, en
 async def test_a_release_can_be_kept_after_a_refused_uninstall(stage):
     await stage.release_one()
     assert (await stage.terminal.run(UNINSTALL)).returncode
-    stage.cluster.call("DELETE", f"{CONFIGURATIONS}/{NAME}")  # Helm cannot undo how this test has routed the webhooks
     await stage.terminal.output(f"helm rollback berth 2 -n {NAMESPACE}")
     assert "STATUS: deployed" in await stage.terminal.output(f"helm status berth -n {NAMESPACE}")
 
 
 async def test_the_token_is_not_enough_to_have_a_pod_deleted(stage):
     configuration = stage.cluster.call("GET", f"{CONFIGURATIONS}/{NAME}")
-    url = configuration["webhooks"][0]["clientConfig"]["url"]
+    url = f"https://127.0.0.1:{stage.replicas[0].port}{configuration['webhooks'][0]['clientConfig']['service']['path']}"
     request = {"uid": "1", "operation": "DELETE", "resource": {"resource": "pods"}, "namespace": DATA}
     request["userInfo"] = {"username": "system:serviceaccount:kube-system:replicaset-controller"}
     async with aiohttp.ClientSession() as http:

@@ -1,7 +1,7 @@
 """Answers the API server's AdmissionReviews over HTTP.
 
-An API server sends no client certificate by default. So the webhook's path is a secret token, which the chart also
-writes into the webhook configuration.
+An API server sends no client certificate by default. So the webhook's path is a secret token, which is also in the
+webhook configuration.
 """
 
 import asyncio
