@@ -12,7 +12,6 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -85,9 +84,10 @@ class Credentials:
         self._namespace = services[0]["namespace"]
 
         data = await self._read_or_fill_secret({f"{each['name']}.{self._namespace}.svc" for each in services})
-        _replace(self._settings.tls_cert_file, data["tls.crt"])
-        _replace(self._settings.tls_key_file, data["tls.key"])
-        _replace(self._settings.token_file, data["token"])
+        files = self._settings.tls_cert_file, self._settings.tls_key_file, self._settings.token_file
+        for file, key in zip(filter(None, files), ("tls.crt", "tls.key", "token"), strict=True):
+            file.touch(mode=0o600)
+            file.write_bytes(data[key])
 
         wanted = {"caBundle": b64encode(data["ca.crt"]).decode(), "service": {"path": f"/{data['token'].decode()}"}}
         if any(merge_patch(each, wanted) != each for each in clients.values()):
@@ -136,12 +136,3 @@ def generate(hosts: set[str], now: datetime) -> dict[str, bytes]:
     certificate = builder.sign(key, hashes.SHA256()).public_bytes(pem)
     key_text = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     return {"ca.crt": certificate, "tls.crt": certificate, "tls.key": key_text, "token": secrets.token_hex(24).encode()}
-
-
-def _replace(file: Path | None, content: bytes) -> None:
-    """Write a file in one step, because the listener may read it at any time."""
-    assert file  # `resolve` requires each
-    draft = file.with_name(f"{file.name}.new")
-    draft.touch(mode=0o600)
-    draft.write_bytes(content)
-    draft.replace(file)
