@@ -42,6 +42,9 @@ class Incident(StrEnum):
     RESTART = "restart of Berth"
 
 
+FAULTS: Final = (Incident.BROKEN_POD, Incident.BROKEN_BUILDS, Incident.BROKEN_ROLLOUT)
+
+
 class Event(NamedTuple):
     """An incident, or a burst of `count` tasks or jobs. The tasks arrive over `seconds`."""
 
@@ -117,7 +120,9 @@ NAMED: Final = {
     "matrix-and-scale-up": Day(2, 2, {}, (Event(0, Class.MATRIX, 40), Event(90, Incident.SCALE_UP, 18))),
     "pull-request": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.PULL_REQUEST))),
     "urgent-job": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.URGENT_WORKFLOW))),
-    "backlog-and-broken-pod": Day(10, 2, {}, (Event(0, Incident.BROKEN_POD), Event(0, Class.LONG_TASK, 80))),
+    "backlog-and-broken-pod": Day(
+        10, 2, {}, (Event(0, Incident.BROKEN_POD), Event(0, Class.LONG_TASK, 20), Event(125, Class.BACKLOG, 100))
+    ),
     "function-and-drain": Day(2, 4, {Class.FUNCTION: 25, Class.TASK: 30}, (Event(180, Incident.DRAIN, 2),), 300),
     "sessions-in-a-large-pool": Day(20, 8, {Class.TASK: 15, Class.LONG_TASK: 20, Class.SESSION: 15}),
 }

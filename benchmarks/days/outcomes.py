@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from benchmarks.days.days import Class, Incident, day_named
+from benchmarks.days.days import FAULTS, Class, Incident, day_named
 from benchmarks.days.pool import Removal
 from benchmarks.days.work import Work, draw_work
 
@@ -101,11 +101,16 @@ def write(file: Path, outcomes: Outcomes) -> None:
 
 def what_is_worse(before: Outcome, after: Outcome) -> Iterator[str]:
     """Yield each figure that has grown by more than other UIDs would explain."""
+    has_broken_pod = day_named(after.day).has(*FAULTS)
     for name, new in after.tallies.items():
         old = before.tallies[name]
-        if new.undone > 1.25 * old.undone + math.sqrt(old.undone):
+        # Chance decides which work meets a broken Pod, and which hangs because the hash has picked a bad Pod.
+        chance_losses = 4 if has_broken_pod else min(2, new.hung)
+        if new.undone > old.undone + 3 * math.sqrt(old.undone) + chance_losses:
             yield f"{name} lost or hung {old.undone} -> {new.undone}"
-        if new.mean > 1.5 * old.mean + 15:
+        # One piece of work can wait for minutes by bad luck, so few pieces prove less than many.
+        chance_seconds = 10 + 200 / math.sqrt(new.count)
+        if new.mean > 1.5 * old.mean + chance_seconds:
             yield f"{name} mean {old.mean:.0f} -> {new.mean:.0f} s"
-        elif new.p90 > 1.5 * old.p90 + 45:
+        elif new.p90 > 1.5 * old.p90 + 3 * chance_seconds:
             yield f"{name} p90 {old.p90:.0f} -> {new.p90:.0f} s"

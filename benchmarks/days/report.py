@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from benchmarks.days.days import NAMED, Class, Day, Incident, day_named
+from benchmarks.days.days import FAULTS, NAMED, Class, Day, Incident, day_named
 from benchmarks.days.outcomes import REMOVALS, Outcomes, Tally, total
 from benchmarks.days.users import SESSION_PATIENCE
 from benchmarks.days.work import WORKFLOWS
@@ -12,7 +12,6 @@ from benchmarks.days.work import WORKFLOWS
 Sides = Mapping[str, Outcomes]
 """By the title of the scheduler. All have the same days."""
 
-_FAULTS: Final = (Incident.BROKEN_POD, Incident.BROKEN_BUILDS, Incident.BROKEN_ROLLOUT)
 _SIZES: Final = (range(2, 5), range(5, 10), range(10, 41))
 _LARGE_POOL: Final = _SIZES[-1]
 
@@ -40,15 +39,15 @@ _FIGURES: Final = (
         "Workflows lost in a day with a rollout, %",
         WORKFLOWS,
         _percent_undone,
-        lambda day: day.has(Incident.ROLLOUT) and day.has_guard and not day.has(*_FAULTS),
+        lambda day: day.has(Incident.ROLLOUT) and day.has_guard and not day.has(*FAULTS),
     ),
     _Figure(
         "all work lost in a day with a rollout, %",
         Class,
         _percent_undone,
-        lambda day: day.has(Incident.ROLLOUT) and day.has_guard and not day.has(*_FAULTS),
+        lambda day: day.has(Incident.ROLLOUT) and day.has_guard and not day.has(*FAULTS),
     ),
-    _Figure("work lost in a day with a broken Pod, %", Class, _percent_undone, lambda day: day.has(*_FAULTS)),
+    _Figure("work lost in a day with a broken Pod, %", Class, _percent_undone, lambda day: day.has(*FAULTS)),
     _Figure(
         "sessions that miss their first minute in pools of ten Pods or more, %",
         [Class.SESSION],

@@ -44,15 +44,22 @@ def test_the_last_release_has_played_the_days_as_they_are():
         pytest.param(Tally(waits={200: 10}), Tally(waits={240: 10}), [], id="a fifth more"),
         pytest.param(Tally(lost=40, waits={90: 10}), Tally(waits={0: 50}), [], id="better"),
         pytest.param(Tally(lost=20), Tally(lost=24), [], id="a few more beside many losses"),
+        pytest.param(Tally(waits={5: 1}), Tally(waits={60: 1}), [], id="one is unlucky"),
         pytest.param(Tally(hung=3), Tally(lost=3), [], id="lost in place of hung"),
-        pytest.param(Tally(waits={0: 9}), Tally(lost=3, waits={0: 6}), ["tasks lost or hung 0 -> 3"], id="lost"),
+        pytest.param(Tally(waits={0: 9}), Tally(lost=1, waits={0: 8}), ["tasks lost or hung 0 -> 1"], id="lost"),
         pytest.param(Tally(waits={0: 3}), Tally(hung=3), ["tasks lost or hung 0 -> 3"], id="all hang"),
-        pytest.param(Tally(waits={5: 10}), Tally(waits={60: 10}), ["tasks mean 5 -> 60 s"], id="all wait"),
-        pytest.param(Tally(waits={0: 9}), Tally(waits={0: 8, 90: 1}), ["tasks p90 0 -> 90 s"], id="some wait"),
+        pytest.param(Tally(waits={5: 100}), Tally(waits={60: 100}), ["tasks mean 5 -> 60 s"], id="all wait"),
+        pytest.param(Tally(waits={0: 99}), Tally(waits={0: 88, 99: 11}), ["tasks p90 0 -> 99 s"], id="some wait"),
     ],
 )
 def test_only_a_clear_difference_is_flagged(before, after, expected):
     assert list(what_is_worse(Outcome("1", 0, {"tasks": before}), Outcome("1", 0, {"tasks": after}))) == expected
+
+
+@pytest.mark.parametrize(("lost", "is_flagged"), [(4, False), (5, True)])
+def test_a_few_losses_beside_a_broken_pod_are_chance(lost, is_flagged):
+    before, after = (Outcome("busy-broken-pod", 0, {"tasks": Tally(lost=count)}) for count in (0, lost))
+    assert any(what_is_worse(before, after)) == is_flagged
 
 
 @pytest.mark.costly
