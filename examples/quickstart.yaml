@@ -408,10 +408,25 @@ metadata: {name: bob, namespace: data}
 spec: {runtime: python}
 status: {phase: Bound, boundPod: python-9, boundPodUID: data-python-9}
 ---
-# The workspace of a Workflow's job. kruntimes has bound it by a hash, to a Pod that has since died.
+# A CI Workflow. Its job build waits for a slot, and its job test waits for build.
+apiVersion: kruntimes.io/v1alpha1
+kind: WorkflowRun
+metadata: {name: ci, namespace: data, uid: data-ci, creationTimestamp: "2025-12-31T23:53:10Z"}
+spec:
+  jobs:
+    build: {runs-on: python, steps: [{name: compile, run: make}]}
+    test: {runs-on: python, needs: [build], steps: [{name: unit, run: make test}]}
+status:
+  phase: Running
+  jobs:
+    build: {phase: Running, steps: [{name: compile, phase: Running, runName: ci-build-compile}]}
+    test: {phase: Waiting, pre: [build], steps: [{name: unit, phase: Pending}]}
+---
+# The workspace of that job. kruntimes has bound it by a hash, to a Pod that has since died.
 apiVersion: kruntimes.io/v1alpha1
 kind: PersistentWorkspace
 metadata: {name: ci-build, namespace: data,
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: build},
   ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
 spec: {runtime: python}
 status: {phase: Bound, boundPod: python-8, boundPodUID: data-python-8}
@@ -793,6 +808,7 @@ spec: {runtime: python, mode: {task: {}}, workspace: {name: bob}}
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: ci-build-compile, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z",
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: build, kruntimes.io/workflow-step: compile},
   ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
 spec: {runtime: python, mode: {task: {}}, workspace: {name: ci-build}}
 ---

@@ -23,7 +23,7 @@ rules:
     resources: [pods, nodes]
     verbs: [get, list, watch]
   - apiGroups: [kruntimes.io]
-    resources: [runs, persistentworkspaces]
+    resources: [runs, persistentworkspaces, workflowruns]
     verbs: [get, list, watch]
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]

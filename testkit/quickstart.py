@@ -12,7 +12,7 @@ class Outcome:
     """The result of evaluating every Run of the example in creation order, and placing those that fit."""
 
     def __init__(self, cluster: LoadedCluster) -> None:
-        kinds = {"Run", "Pod", "PersistentWorkspace", "Node"}
+        kinds = {"Run", "Pod", "PersistentWorkspace", "WorkflowRun", "Node"}
         self.objects = [raw for raw in json.loads(json.dumps(cluster.objects)) if raw["kind"] in kinds]
         self.eligibility: dict[str, str] = {}
         self.placed: dict[str, str] = {}

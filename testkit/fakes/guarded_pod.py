@@ -19,10 +19,10 @@ from berth_server.guard.metrics import GuardMetrics
 from berth_server.guard.upkeep import Upkeep
 from berth_server.guard.view import FOLLOWS, GuardView
 from berth_server.guard.webhook import Webhook
-from berth_server.guard.work import GuardedRun, GuardedWorkspace
+from berth_server.guard.work import GuardedRun
+from berth_server.kinds.run.objects import WorkflowRun
 from berth_server.kube.memory.edits import merge_patch
-from berth_server.objects.clock import SECOND
-from berth_server.objects.timestamps import format_time, instant
+from testkit.builders import step_of_job, workflow_of_job
 from testkit.fakes.log import NullLog
 from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
 
@@ -96,23 +96,22 @@ class World:
         pod = merge_patch(self.pod, {"metadata": {"name": name, "uid": name}})
         self.view.apply(msgspec.convert(merge_patch(pod, patch or {}), GuardedPod))
 
-    def set_run(
-        self, name="a", phase="Running", mode="task", namespace="data", workspace="", *, is_gone=False, **status
-    ):
+    def set_run(self, name="a", phase="Running", mode="task", namespace="data", *, is_gone=False, **status):
         metadata = {"namespace": namespace, "name": name, "uid": name}
-        spec = {"mode": {mode: {}}, "workspace": {"name": workspace}}
+        spec = {"mode": {mode: {}}}
         status = {"phase": phase, "assignedPod": NAME, **status}
         run = msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun)
         self.view.apply(run, is_gone=is_gone)
 
-    def set_workspace(self, *, unused_for=None, owner="", **status):
-        """Report a workspace as kruntimes does. It is in use unless `unused_for` has seconds."""
-        last_use = format_time(instant(self.clock.wall() - (unused_for or 0) * SECOND))
-        conditions = [{"type": "InUse", "status": str(unused_for is None)}]
-        status = {"phase": "Bound", "boundPod": NAME, "lastUsedTime": last_use, "conditions": conditions, **status}
-        metadata = {"namespace": "data", "name": "w", "uid": "w", "ownerReferences": [{"kind": owner}]}
-        metadata["creationTimestamp"] = last_use
-        self.view.apply(msgspec.convert({"metadata": metadata, "status": status}, GuardedWorkspace))
+    def set_workflow(self, *, is_gone=False, **phases):
+        """Report a WorkflowRun whose job has the steps s0 and s1."""
+        self.view.apply(msgspec.convert(workflow_of_job(**phases), WorkflowRun), is_gone=is_gone)
+
+    def set_step(self, step, phase, *, is_gone=False):
+        """Report the Run of a step. It is on the Pod, unless it is Pending."""
+        run = step_of_job(step, step, namespace="data")
+        run["status"] = {"phase": phase, "assignedPod": "" if phase == "Pending" else NAME}
+        self.view.apply(msgspec.convert(run, GuardedRun), is_gone=is_gone)
 
     async def post(self, body, path="/secret", headers=None):
         call = make_mocked_request("POST", path, headers, payload=Payload(body))

@@ -2,9 +2,7 @@
 
     python -m testkit.kruntimes.stories FIRST_SEED COUNT
 
-Three things do not happen, because docs/reference/runs.md names them as limits. No two schedulers place at once. No
-Run is deleted before the watch of a running replica has shown its workspace. And a step that ends within seconds of its
-Workflow's start has a prompt successor.
+No two schedulers place at once, because docs/reference/runs.md names that as a limit.
 """
 
 import asyncio
@@ -17,11 +15,11 @@ from random import Random
 from typing import Final
 
 from berth_server.api.errors import PlacementError
-from berth_server.api.ports import EventType, KubeError, RefusedError
-from berth_server.framework.kinds import Kinds
-from berth_server.kinds.run.kind import run_kind
+from berth_server.api.ports import KubeError, RefusedError
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
 from berth_server.objects.item import Stage
-from testkit.builders import KINDS, runtime_pod
+from testkit.builders import runtime_pod
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness, new_metrics
 from testkit.kruntimes import manifests, statuses
@@ -32,17 +30,14 @@ from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.virtual import seeded_store, start_berth
 
 _TICKS: Final = 45
-_WATCHED: Final = ("Pod", "Run", WORKSPACE)
+_WATCHED: Final = ("Pod", "Run", WORKSPACE, "WorkflowRun")
 _METRICS: Final = new_metrics()
-_LAST_RELEASE: Final = Kinds([run_kind(moves_workspaces=False)])
-"""0.11.0 neither moves nor marks a workspace."""
 _OTHER_CONTROLLER: Final = {"kind": "Pipeline", "metadata": {"name": "other", "uid": "other"}}
 
 
 @dataclass
 class _Replica:
     berth: Harness
-    is_old: bool
     stalled_until: dict[str, int] = field(default_factory=lambda: defaultdict(int))
     """The tick until which the watch of each kind delivers nothing."""
     has_lost_runs: bool = False
@@ -76,7 +71,7 @@ class Story:
         """Whether the first Run of a shared workspace is not bound before the next restart, so that others pass it."""
         self.first_runs: dict[str, str] = {}
         """By shared workspace. A restart makes the name empty."""
-        self.step_seconds = [2, 3, 4, 12]
+        self.driver = self.rng.choice([Driver, FourCallDriver])
         self.leaderless_until = 0
         self.is_their_turn = False
 
@@ -85,9 +80,8 @@ class Story:
         rng = self.rng
         for _ in range(3):
             self._add_pod()
-        first = rng.choice(["kruntimes", "0.11.0", "Berth", "Berth"])
-        self.is_their_turn = first == "kruntimes"
-        self.replicas = [await self._new_replica(is_old=first == "0.11.0") for _ in range(2)]
+        self.is_their_turn = rng.random() < 0.3
+        self.replicas = [await self._new_replica() for _ in range(2)]
         self.store.held = True
 
         work = rng.choice([[self.start_workflow], [self.share_workspace, self.share_workspace, self.add_shared_run]])
@@ -105,8 +99,6 @@ class Story:
         is_shared = self.share_workspace in work
         self.crashes_while_binding = self.upgrade_node in faults or (is_shared and self.fail_over in faults)
         self.denies_first_binds = is_shared and self.restart_all in faults
-        if self.delay_workflows in faults:
-            self.step_seconds = [12]  # a quicker first step is a known limit
         clean_ups = rng.choice([0.1, 1.0, 1.0, 1.0])
         try:
             for self.tick in range(_TICKS):
@@ -224,7 +216,7 @@ class Story:
 
     async def start_workflow(self) -> None:
         def seconds() -> list[int]:
-            return [self.rng.choice(self.step_seconds) for _ in range(self.rng.randint(2, 3))]
+            return [self.rng.choice([2, 3, 4, 12]) for _ in range(self.rng.randint(2, 3))]
 
         jobs = {"build": manifests.job(*seconds()), "test": manifests.job(*seconds(), needs=["build"])}
         await self.kruntimes.create(manifests.workflow_run(f"ci{next(self.numbers)}", **jobs))
@@ -260,16 +252,17 @@ class Story:
             self.released.append(name)
 
     async def delete_finished_runs(self) -> None:
-        if self.kruntimes.are_controllers_down:
-            return  # the Workflow would repeat the step
-        for replica in self.replicas:
-            has_missed_workspace = any(event.type is EventType.ADDED for event in replica.berth.waiting(WORKSPACE))
-            if has_missed_workspace:
-                return
+        # A Workflow repeats a step whose Run goes before it has seen the end. That is seldom wanted here.
+        awaited = self._running_steps() if self.rng.random() < 0.9 else set()
         for name, phase in self.kruntimes.phases().items():
             is_given_up = phase == "Running" and name in self.workspace_of_run and self.rng.random() < 0.3
-            if phase in statuses.ENDED or is_given_up:
+            if (phase in statuses.ENDED and name not in awaited) or is_given_up:
                 await self.kruntimes.delete("Run", name)
+
+    def _running_steps(self) -> set[str]:
+        flows = self.kruntimes.cache.all("WorkflowRun").values()
+        jobs = (job for flow in flows for job in status_of(flow).get("jobs", {}).values())
+        return {step["runName"] for job in jobs for step in job["steps"] if step["phase"] == "Running"}
 
     async def delete_waiting_run(self) -> None:
         for name in self._pick(name for name, phase in self.kruntimes.phases().items() if phase == "Pending"):
@@ -314,11 +307,8 @@ class Story:
             replica.stalled_until["Run"] = self.tick + self.rng.randint(5, 20)
 
     async def fail_over(self) -> None:
-        """The dead leader's successor is of this release, as in a rolling upgrade."""
         await self._kill(self.replicas.pop(0))
         self.replicas.append(await self._new_replica())
-        if self.replicas[0].is_old:
-            self.replicas[0].berth.pump(WORKSPACE)
         self.leaderless_until = self.tick + self.rng.choice([0, 0, 3])
 
     async def restart_all(self) -> None:
@@ -355,9 +345,8 @@ class Story:
         self.is_their_turn = False
         await self.restart_all()
 
-    async def _new_replica(self, *, is_old: bool = False) -> _Replica:
-        kinds = _LAST_RELEASE if is_old else KINDS
-        return _Replica(await start_berth(self.clock, self.store, kinds=kinds, metrics=_METRICS, leader=False), is_old)
+    async def _new_replica(self) -> _Replica:
+        return _Replica(await start_berth(self.clock, self.store, metrics=_METRICS, leader=False, driver=self.driver))
 
     async def _kill(self, replica: _Replica) -> None:
         replica.berth.kill()

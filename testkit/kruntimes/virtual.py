@@ -7,9 +7,11 @@ from typing import Any, Final
 
 from berth_server.app.upkeep import upkeep
 from berth_server.config.file import Config
+from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import Scheme
 from berth_server.objects.timestamps import instant
-from testkit.builders import SCHEME, runtime_pod
+from testkit.builders import KINDS, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.gated_store import GatedStore
 from testkit.harness import Harness
@@ -19,10 +21,11 @@ from testkit.kruntimes.played import Kruntimes
 _MOST_ROUNDS: Final = 1000
 
 
-def seeded_store(clock: FakeClock, seed: int) -> GatedStore:
+def seeded_store(clock: FakeClock, seed: int, kinds: Kinds = KINDS) -> GatedStore:
     """Return a store whose UIDs follow from the seed, because they decide where kruntimes binds a workspace."""
     rng = Random(f"UIDs {seed}")
-    api = EmbeddedStore(SCHEME, now=lambda: instant(clock.wall()), new_uid=lambda: f"{rng.getrandbits(64):016x}")
+    scheme = Scheme(kinds.followed, kinds.decoder)
+    api = EmbeddedStore(scheme, now=lambda: instant(clock.wall()), new_uid=lambda: f"{rng.getrandbits(64):016x}")
     return GatedStore(api)
 
 
@@ -44,7 +47,7 @@ async def virtual_cluster(
 ) -> AsyncIterator["VirtualCluster"]:
     """Start Berth with its defaults, and the Runtime Pods p1, p2 and so on. `options` go to the Harness."""
     clock = FakeClock()
-    berth = await start_berth(clock, seeded_store(clock, seed), config, **options)
+    berth = await start_berth(clock, seeded_store(clock, seed, options.get("kinds", KINDS)), config, **options)
     cluster = VirtualCluster(berth)
     try:
         for number in range(1, pods + 1):

@@ -10,8 +10,8 @@ from typing import Final, Protocol
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.kube.memory.edits import merge_patch
+from berth_server.objects.priority_classes import PRIORITY_LABEL
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, Json, ago, avoids, joins, run, runtime_pod, term
 from testkit.groups.group_objects import FOLLOWED, RACK, member_pod, member_run

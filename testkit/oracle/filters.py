@@ -120,13 +120,12 @@ def workspace_placement(question: Question, pod: RuntimePod | None) -> str | Non
 
 
 def _can_move(view: View, workspace: Json) -> bool:
-    """The rule for a file without kruntimes' timestamps. `testkit.kruntimes.stories` checks the histories."""
-    has_controller = any(owner.get("controller") for owner in part(workspace, "metadata").get("ownerReferences", ()))
+    """The rule for a file. `testkit.kruntimes.stories` checks the histories."""
     status = part(workspace, "status")
     is_released = status.get("phase") == "Released"
     was_never_bound = not status.get("boundPod") and status.get("phase") in {None, "", "Pending"}
     used = [each.get("name") for each in view.used_workspaces if isinstance(each, dict)]
-    return (has_controller or was_never_bound) and not is_released and workspace["metadata"]["name"] not in used
+    return (view.is_first_step or was_never_bound) and not is_released and workspace["metadata"]["name"] not in used
 
 
 def _still_there(view: View, workspace: Json) -> bool:

@@ -65,6 +65,8 @@ class View:
     workspaces: dict[str, Json]
     used_workspaces: list[object]
     """The field `spec.workspace` of each Run that has a Pod."""
+    is_first_step: bool
+    """Whether a WorkflowRun names the Run as the first step of a job."""
 
     def pool(self, runtime: str) -> list[RuntimePod]:
         """Return the candidates of a runtime, sorted by name."""
@@ -80,7 +82,7 @@ class View:
 
 def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace: str, judged_uid: str) -> View:
     """Build the view of one namespace, excluding the Run being evaluated."""
-    kinds: dict[str, list[Json]] = {"Run": [], "Pod": [], "PersistentWorkspace": [], "Node": []}
+    kinds: dict[str, list[Json]] = {"Run": [], "Pod": [], "PersistentWorkspace": [], "WorkflowRun": [], "Node": []}
     for thing in objects:
         kinds[thing["kind"]].append(thing)
     runs = {meta(run, "uid"): run for run in kinds["Run"]}
@@ -97,7 +99,13 @@ def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace:
         targets=_targets(placements, runs, here, namespace),
         workspaces={meta(ws, "name"): ws for ws in kinds["PersistentWorkspace"] if meta(ws, "namespace") == namespace},
         used_workspaces=[part(run, "spec").get("workspace") for run in assigned],
+        is_first_step=judged_uid in runs and meta(runs[judged_uid], "name") in _first_steps(kinds["WorkflowRun"]),
     )
+
+
+def _first_steps(workflow_runs: list[Json]) -> list[str]:
+    jobs = (job for each in workflow_runs for job in each["status"]["jobs"].values())
+    return [job["steps"][0].get("runName", "") for job in jobs]
 
 
 def is_active(run: Json) -> bool:

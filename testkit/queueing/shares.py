@@ -2,7 +2,7 @@
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kinds.run.objects import PRIORITY_LABEL
+from berth_server.objects.priority_classes import PRIORITY_LABEL
 from testkit.builders import ago, run
 from testkit.groups.group_objects import FOLLOWED
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from berth_server.kinds.run.objects import PRIORITY_LABEL
+from berth_server.objects.priority_classes import PRIORITY_LABEL
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.cluster.api import admin
 from testkit.cluster.gangs import create_gang, create_rack

@@ -10,7 +10,7 @@ from berth_server.api.ports import KubeError, ObjectRef, OutcomeUnknownError
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
-from berth_server.kinds.run.objects import PRIORITY_LABEL
+from berth_server.objects.priority_classes import PRIORITY_LABEL
 from testkit.builders import KINDS
 from testkit.chart.installed import PATIENT_LEASE
 from testkit.chart.values import config_of

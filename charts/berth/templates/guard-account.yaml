@@ -26,7 +26,7 @@ rules:
     resourceNames: [{{ $name }}]
     verbs: [get, watch, patch]
   - apiGroups: [kruntimes.io]
-    resources: [runs, persistentworkspaces]
+    resources: [runs, workflowruns]
     verbs: [list, watch]
   - apiGroups: [apps]
     resources: [replicasets]

@@ -4,14 +4,17 @@ Among the feasible candidates (the rows of the pool), the order is:
 
 1. The candidate that the item is nominated to, for example because it has evicted others there.
 2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`. So do those that
-   a `LastResortFilter` avoids. For example, a session avoids the Runtime Pods that have workspaces.
+   have a drawback, such as a cordoned Node; see `framework.last_resorts`.
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
+
+from operator import attrgetter
 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import FEASIBLE, NO_ROW
+from berth_server.framework.last_resorts import Avoided, ranks_of
 from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
@@ -59,10 +62,9 @@ def why_overridden(cycle: Cycle, top_row: int, final_row: int) -> str:
         return f"the {cycle.item.kind} is nominated to {final_name}"
     if columns.uids[top_row] in refused_uids:
         return f"{top_name} has recently refused this {cycle.item.kind} or a similar one"
-    for plugin in cycle.profile.last_resort_filters:
-        last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
-        if last_resort_ranks is not None and last_resort_ranks[top_row] > last_resort_ranks[final_row]:
-            return f"{top_name} {plugin.AVOIDED_BECAUSE}"
+    for avoided in sorted(last_resorts(cycle), key=attrgetter("weight"), reverse=True):
+        if avoided.counts[top_row] > avoided.counts[final_row]:
+            return f"{top_name} {avoided.describe(top_row)}"
     # Scores are relative, so two rows can change places when a rule sets a third one aside.
     return f"{final_name} scores best once the avoided candidates are left out"
 
@@ -96,9 +98,16 @@ def _row_of_lowest_rank(cycle: Cycle, best_row: int, feasible: Rows | None) -> i
 
 def total_last_resort_ranks(cycle: Cycle) -> Int64s | None:
     """Return the sum of each row's ranks by all `LastResortFilter`s, or None if they avoid no row."""
-    by_plugin = (plugin.last_resort_ranks(cycle.item, cycle.view) for plugin in cycle.profile.last_resort_filters)
-    ranks = [each for each in by_plugin if each is not None]
-    return np.sum(ranks, axis=0) if ranks else None
+    found = last_resorts(cycle)
+    return ranks_of(found) if found else None
+
+
+def last_resorts(cycle: Cycle) -> list[Avoided]:
+    """Return the drawbacks that some rows have for the item."""
+    found: list[Avoided] = []
+    for plugin in cycle.profile.last_resort_filters:
+        found += plugin.last_resorts(cycle.item, cycle.view)
+    return found
 
 
 def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | None) -> int:

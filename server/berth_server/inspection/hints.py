@@ -18,6 +18,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.framework.kind import Kind
 from berth_server.objects.candidate import Lack
+from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
@@ -32,7 +33,9 @@ def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
 
     found = []
     kept_candidate = candidate_kept_for_nominees(state, cycle)
-    if kept_candidate:
+    if kept_candidate and step_with_slot_on(cycle, kept_candidate):
+        found.append(f"the slot on {kept_candidate} that a job keeps between two steps")
+    elif kept_candidate:
         found.append(f"the capacity on {kept_candidate} that is held for nominated {kind.messages.items}")
     found += _RejectionHints(state, kind, cycle).find()
     return found[:MAX_HINTS]
@@ -50,6 +53,11 @@ def candidate_kept_for_nominees(state: ClusterState, cycle: Cycle) -> str | None
         return None
     first_row = int(feasible_rows[0])
     return view_without_them.columns.names[first_row]
+
+
+def step_with_slot_on(cycle: Cycle, candidate: str) -> Item | None:
+    """Return a step whose job keeps a slot from the item on the candidate with this name."""
+    return next((nominee for _row, nominee in cycle.view.nominees if nominee.job_slot == candidate), None)
 
 
 class _RejectionHints:

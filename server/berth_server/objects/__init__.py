@@ -11,6 +11,7 @@ The models that the scheduler works on:
 - `related`: any other object that affects placement. `budget` is the model of a PodDisruptionBudget.
 - `declarations`: the gangs that labels and annotations declare. `foreign_podgroups` reads other projects' PodGroups.
 - `gang_owners`: the controllers of a gang's members.
+- `jobs`: the jobs of a Workflow, and how far each is.
 - `workload`: which items belong to one workload.
 - `assumptions`: the volumes and devices that a reservation holds.
 - `changes`: the types of cluster event that wake a waiting item.

@@ -7,6 +7,8 @@ from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Resource
 
+PRIORITY_LABEL: Final = "berth.dev/priority-class"
+"""The label with which a Run or a WorkflowRun names its class."""
 PRIORITY_CLASS: Final = "PriorityClass"
 PRIORITY_CLASSES: Final = Api(
     PRIORITY_CLASS, "scheduling.k8s.io", "v1", "priorityclasses", namespaced=False, has_status=False

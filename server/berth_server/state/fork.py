@@ -102,7 +102,7 @@ class Fork(ClusterState):
         for item in captured.items:
             self._set_item(item)
             self.occupancy.occupy(item.uid, captured.presences_by_item.pop(item.uid, {}))
-            if not item.assigned:
+            if not item.assigned or item.job_slot:
                 self._sync_nomination(item)  # a waiting item's nomination keeps capacity in the fork too
             yield
 

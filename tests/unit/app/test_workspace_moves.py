@@ -8,7 +8,7 @@ from berth_server.app.workspace_moves import WorkspaceRightWatch, expect_moves_o
 from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
-from testkit.builders import run, runtime_pod, workspace_of_job
+from testkit.builders import run, runtime_pod, step_of_job, workflow_of_job, workspace_of_job
 from testkit.harness import Harness
 
 MOVES_OFF = "plugins: {WorkspacePlacement: {arguments: {moves: false}}}"
@@ -29,7 +29,8 @@ async def with_waiting_step(**options):
     full = runtime_pod("p1", capacity={"runs": 1})
     harness = await Harness(full, runtime_pod("p2"), run("other", on=full), **options).start()
     harness.put(workspace_of_job())
-    harness.put(run("step", workspace="w"))
+    harness.put(workflow_of_job())
+    harness.put(step_of_job("step"))
     harness.pump()
     return harness
 

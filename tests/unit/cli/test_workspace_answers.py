@@ -2,7 +2,7 @@
 
 import pytest
 
-from testkit.builders import ago, run, runtime_pod, workspace, workspace_of_job
+from testkit.builders import run, runtime_pod, step_of_job, workflow_of_job, workspace, workspace_of_job
 from testkit.cli import Cluster, ask_about
 from testkit.kruntimes.manifests import job, task, workflow_run
 from testkit.pods import node_json
@@ -11,27 +11,20 @@ pytestmark = pytest.mark.costly
 P1, P2 = (runtime_pod(f"p{number}", node=f"n{number}", capacity={"runs": 1}) for number in (1, 2))
 
 
-def bound_at_its_creation(owner_kind):
-    built = workspace_of_job()
-    built["metadata"]["ownerReferences"][0]["kind"] = owner_kind
-    built["metadata"]["creationTimestamp"] = built["status"]["lastUsedTime"] = ago(60)
-    return built
-
-
 @pytest.mark.parametrize(
     ("things", "is_tied"),
     [
-        pytest.param([workspace_of_job()], False, id="unused"),
-        pytest.param([workspace_of_job(first_run="some-uid")], True, id="placed"),
-        pytest.param([workspace_of_job(), run("s0", on=P1, phase="Succeeded", workspace="w")], True, id="used"),
+        pytest.param([workspace_of_job(), workflow_of_job()], False, id="unused"),
+        pytest.param([workspace_of_job(first_run="some-uid"), workflow_of_job()], True, id="placed"),
+        pytest.param(
+            [workspace_of_job(), workflow_of_job(), run("b", on=P1, phase="Succeeded", workspace="w")], True, id="used"
+        ),
+        pytest.param([workspace_of_job()], True, id="the file leaves out the WorkflowRun"),
         pytest.param([workspace()], True, id="a person's"),
-        pytest.param([bound_at_its_creation("WorkflowRun")], False, id="unused by its timestamps"),
-        pytest.param([bound_at_its_creation("Pipeline")], True, id="the timestamps of another controller's"),
     ],
 )
 def test_all_answers_agree_on_whether_a_step_is_tied_to_its_pod(tmp_path, things, is_tied):
-    step = run(workspace="w")
-    step["metadata"]["ownerReferences"] = things[0]["metadata"].get("ownerReferences")
+    step = step_of_job("a")
 
     def ask(command, *others):
         cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), P1, P2, step, *things, *others)

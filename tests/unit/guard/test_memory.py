@@ -50,6 +50,8 @@ async def test_a_list_of_50_mib_is_neither_held_at_once_nor_kept(fields, phase):
     scheme = Scheme(merged(FOLLOWS), Decoder(followed.struct for followed in FOLLOWS))
     view = GuardView(ListOnly(server, scheme, new_metrics(), NullLog(), FakeClock()), FakeClock())
 
+    view._knows_workflows.set()
+
     tracemalloc.start()
     try:
         with pytest.raises(asyncio.CancelledError):

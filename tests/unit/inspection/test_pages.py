@@ -14,8 +14,8 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
 from berth_server.inspection import kept_listings, lists
 from berth_server.inspection.kept_listings import KeptListings
-from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.objects import steps
+from berth_server.objects.priority_classes import PRIORITY_LABEL
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.state.item_indexes import SortedNames
 from testkit.builders import run, runtime_pod

@@ -7,7 +7,7 @@ import sys
 import msgspec
 import pytest
 
-from berth_server.kinds.run.objects import PersistentWorkspace, Run
+from berth_server.kinds.run.objects import PersistentWorkspace, Run, WorkflowRun
 from berth_server.objects.decode import DecodeError, version_of
 from berth_server.objects.json_repair import MAX_DEPTH, containers, is_too_deep, without
 from berth_server.objects.priority_classes import BasePriorityClass
@@ -60,7 +60,7 @@ def test_nulls_are_absent(kind: str) -> None:
     empty = KINDS.decoder.decode(
         kind, b'{"metadata": {"name": "a", "labels": null, "annotations": null}, "spec": null, "status": null}'
     )
-    assert isinstance(empty, Run | BasePod | PersistentWorkspace | BaseNode | BasePriorityClass)
+    assert isinstance(empty, Run | BasePod | PersistentWorkspace | WorkflowRun | BaseNode | BasePriorityClass)
     assert empty.metadata.labels is None
     assert version_of(empty) == 0
 

@@ -75,10 +75,10 @@ async def test_the_verdict_says_why_no_named_candidate_fits(brief):
         pytest.param(["a"], "a", id="no other"),
     ],
 )
-@pytest.mark.parametrize("rule", ["has more workspaces", "has recently refused"])
+@pytest.mark.parametrize("rule", ["has workspaces", "has recently refused"])
 async def test_score_says_why_it_passes_over_its_top_row(rule, named, want):
     harness = await Harness(*map(runtime_pod, "abc"), run("r", mode={"session": {}})).start()
-    if rule == "has more workspaces":
+    if rule == "has workspaces":
         harness.put(workspace(bound="a"))
         harness.pump()
     else:

@@ -52,6 +52,7 @@ _EFFECTS: Final = {
     "DaemonSet": "simulate --update cannot tell whether a DaemonSet has changed",
     "Job": "Jobs that are suspended or cannot create their Pods are not reported",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
+    "WorkflowRun": "steps appear tied to one Runtime Pod, and lack their Workflow's team and priority",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",
     **dict.fromkeys(FOREIGN_KINDS, "the gangs that name them are not evaluated"),

@@ -23,6 +23,7 @@ from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.objects.jobs import WORKFLOW_RUN
 from berth_server.state.cluster import ClusterState
 
 ANY: Final = "*"
@@ -34,7 +35,7 @@ VOLUME_KINDS: Final = (
     *(followed.kind for followed in STORAGE),
 )
 DEVICE_KINDS: Final = tuple(followed.kind for followed in device_resources(allocates=False))
-RUN_KINDS: Final = (PersistentWorkspace.kind, RUN)
+RUN_KINDS: Final = (PersistentWorkspace.kind, WORKFLOW_RUN, RUN)
 _GROUP_KINDS: Final = (POD_GROUP, COMPOSITE_POD_GROUP, *FOREIGN_KINDS)
 _CONTROLLERS: Final = {
     "deployment": "ReplicaSet",

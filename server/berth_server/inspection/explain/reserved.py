@@ -18,7 +18,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree, members_below
 from berth_server.inspection.advice import stalls
 from berth_server.inspection.explain.kept_room import cause_of_keepers, keepers_of_item, keepers_of_tree
-from berth_server.inspection.hints import candidate_kept_for_nominees
+from berth_server.inspection.hints import candidate_kept_for_nominees, step_with_slot_on
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.advice import Cause
 from berth_server.objects.candidate import POD
@@ -68,6 +68,8 @@ def _cause_of_nominations(reader: Reader, cycle: Cycle) -> Cause | None:
     if not candidate_name:
         return None
     summary = f"the place is held for a nominated {cycle.item.kind}"
+    if step_with_slot_on(cycle, candidate_name):
+        summary = "a job keeps the free slot between two steps"
     return Cause("HeldForNominee", f"it would fit on {candidate_name}, but {summary}", summary=summary, public=summary)
 
 

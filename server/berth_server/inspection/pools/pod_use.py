@@ -51,7 +51,7 @@ def use_of(state: ClusterState, pod: Candidate) -> PodUse:
 
 
 def _kept_on(state: ClusterState, pod: Candidate) -> Counter[str]:
-    """Return what is kept for Runs that still wait: after a preemption, or by a standing reservation."""
+    """Return what is kept for Runs that still wait: after a preemption, for a job, or by a standing reservation."""
     kept = Counter[str]()
     for nominee in state.kept_places.nominees_on(pod):
         if nominee.uid not in state.reserved:  # the ledger has the others

@@ -5,7 +5,7 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -13,6 +13,9 @@ from berth_server.api.decisions import Result
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.inspection.replay.encoding import TYPE_KEY
 from berth_server.objects.related import FROM_FILES, Related
+
+_GUESSES_AT_JOBS: Final = ("has_controller", "is_of_workflow", "idle_since", "busy_since", "job_lasts_until")
+"""The fields from which 0.12.0 inferred a workspace's job. Without them, the workspace stays on its Pod."""
 
 
 def migrate(raw: dict[str, Any]) -> None:
@@ -41,6 +44,8 @@ def _current(kind: str, value: Any) -> Any:
             return {TYPE_KEY: kind, "limits": limits}
         case "CSIDriver", bool(must_be_installed):
             return {TYPE_KEY: kind, "must_be_installed": must_be_installed, "reports_capacity": False}
+        case "PersistentWorkspace", dict(workspace):
+            return {name: field for name, field in workspace.items() if name not in _GUESSES_AT_JOBS}
         case "DeviceClass", {"$type": "Reference", "target": resource}:
             # The selectors were not stored. One of an unknown type keeps the class from matching every device.
             spec = {"extendedResourceName": resource, "selectors": [{}]}

@@ -1,6 +1,6 @@
 """Remembers what the watches have shown of each workspace, which the objects themselves may no longer say.
 
-Both records are related objects, so dumps and simulations have them. They go with their workspace. A standby keeps them
+The record is a related object, so dumps and simulations have it. It goes with its workspace. A standby keeps it
 too, because it has the same watches.
 """
 
@@ -21,8 +21,6 @@ from berth_server.state.cluster import ClusterState
 
 USE: Final = "WorkspaceUse"
 """The kind of the record whose value is a `Use`."""
-WATCHED: Final = "WatchedWorkspace"
-"""The kind of a marker: the watch of Runs has had no gap since the workspace was created."""
 
 
 class Use(Frozen):
@@ -37,7 +35,7 @@ class Use(Frozen):
 
 
 class WorkspaceHistory(KindHistory):
-    """Keeps the records USE and WATCHED."""
+    """Keeps the record USE."""
 
     @override
     def item_stored(self, state: ClusterState, item: Item) -> None:
@@ -60,21 +58,10 @@ class WorkspaceHistory(KindHistory):
             state.remove_related((RUN, USE, item.namespace, name))
 
     @override
-    def related_created(self, state: ClusterState, related: Related) -> None:
-        if related.kind == PersistentWorkspace.kind and related.value.may_move and related.value.has_controller:
-            state.put_related(_record(WATCHED, related.namespace, related.name, value=True))
-
-    @override
     def related_removed(self, state: ClusterState, key: RelatedKey) -> None:
         _item_kind, kind, namespace, name = key
         if kind == PersistentWorkspace.kind:
             state.remove_related((RUN, USE, namespace, name))
-            state.remove_related((RUN, WATCHED, namespace, name))
-
-    @override
-    def items_missed(self, state: ClusterState) -> None:
-        for related in [each for each in state.related.values() if each.kind == WATCHED]:
-            state.remove_related(related.key)
 
 
 def _use_after(known: Use | None, run: Item) -> Use | None:

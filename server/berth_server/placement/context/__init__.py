@@ -7,6 +7,7 @@ From the API server into the state:
 - `updates`: tells the subscribers about each change.
 - `watch_cache`: which objects of each kind are known, and how far its list and watch have got.
 - `priorities`: gives each Run the priority of its PriorityClass.
+- `job_steps`: gives the steps of a job their team, their priority and their slot.
 - `absence`: tells the plugins about the kinds whose objects Berth cannot know.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.
 - `execution_groups`: derives and stores the groups of one such gang.

@@ -336,6 +336,7 @@ class Ingest(Timed):
             self.state.heartbeats.next_change(),
             self._related.deadlines.next_deadline(),
             self._objects.priorities.next_step.next_deadline(),
+            self._objects.job_steps.expiries.next_deadline(),
         )
 
     @override
@@ -344,6 +345,7 @@ class Ingest(Timed):
         self.state.advance(monotonic=now, wall=self._clock.wall())
         self._related.deadlines.run_expired_timers(now)
         self._objects.priorities.next_step.run_expired_timers(now)
+        self._objects.job_steps.expiries.run_expired_timers(now)
         self.flush_events()
 
     # --- changing the state ---------------------------------------------------------------------------------------

@@ -215,7 +215,8 @@ def _kept_remark(kind: Kind, view: View, row: int, lack: Lack) -> str:
     if view.nominated is None or resource_index is None:
         return ""
     kept_amount = view.nominated.item(resource_index, row)
-    if not kept_amount:
+    # A job's slot comes and goes with each step, which would rewrite the status each time.
+    if not kept_amount or any(nominee.job_slot for kept_row, nominee in view.nominees if kept_row == row):
         return ""
     return f" ({needed(kind.name, lack.resource, kept_amount)} held for nominated {kind.messages.items})"
 

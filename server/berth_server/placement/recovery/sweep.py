@@ -59,7 +59,7 @@ class Sweeper:
                 if evaluation.verdict().code is VerdictCode.FITS:
                     self._activate(evaluation.item)
                     activated += 1
-                elif self._has_outdated_message(evaluation):
+                elif self._has_outdated_message(evaluation) or _must_fail(evaluation):
                     self._queue.refresh(uid, self._reader.clock.monotonic())
         return activated
 
@@ -100,3 +100,10 @@ class Sweeper:
         cycle = self._reader.new_cycle(item)
         engine = self._reader.engine(profile="", kind=item.kind)  # without a name, the item gets its own profile
         return Evaluation(self._reader, cycle, engine=engine)
+
+
+def _must_fail(evaluation: Evaluation) -> bool:
+    """Whether the next attempt would end the item. No event says that a step's unready Pod has ended for good."""
+    cycle = evaluation.cycle
+    pin = cycle.profile.pin_of(cycle.item, cycle.view)
+    return pin is not None and bool(pin.fails_as)

@@ -79,8 +79,9 @@ class StandingConflicts:
     def nominees_that_pass(self, recipient: Recipient) -> frozenset[str]:
         """Return the UIDs of the nominated items that will end, and that the recipient's reservation cannot block."""
         nominees = map(self._state.items.__getitem__, self._kept_places.nominees())
-        higher = (item for item in nominees if self._state.groups.priority_of(item) > recipient.entry.priority)
-        return frozenset(item.uid for item in higher if item.ends_by_itself)
+        priority_of = self._state.groups.priority_of
+        passing = (item for item in nominees if item.job_slot or priority_of(item) > recipient.entry.priority)
+        return frozenset(item.uid for item in passing if item.ends_by_itself)
 
     def allows(self, recipient: Recipient, plan: StandingPlan | None, *, only_steers: bool = False) -> bool:
         """Whether a reservation may get this plan. A preemption may have begun during the planning."""

@@ -103,11 +103,11 @@ async def test_a_run_on_a_leaving_pod_learns_the_deadline(mode, phase, want_word
     assert [want_words in note for note in leaving] == ([True] if want_words else [])
 
 
-@pytest.mark.parametrize(("workspaces", "want_pod"), [([], "home"), ([workspace(bound="home")], "cordoned")])
-async def test_a_session_takes_a_cordoned_pod_only_to_spare_a_workspace(workspaces, want_pod):
+@pytest.mark.parametrize("workspaces", [[], [workspace(bound="home")]], ids=["empty", "with a workspace"])
+async def test_a_session_prefers_any_pod_to_a_cordoned_one(workspaces):
     node = node_for_runs("old") | {"spec": {"unschedulable": True}}
     harness = await stage(
         node, runtime_pod("cordoned", node="old"), runtime_pod("home"), *workspaces, run(mode=SESSION)
     )
     await harness.drive()
-    assert harness.status("a")["assignedPod"] == want_pod
+    assert harness.status("a")["assignedPod"] == "home"

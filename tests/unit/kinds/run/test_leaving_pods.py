@@ -1,4 +1,4 @@
-"""A leaving Pod takes the Runs of its workspaces. For all else it is the same as a Pod without slots."""
+"""A leaving Pod takes the steps of its jobs. For all else it is the same as a Pod without slots."""
 
 from dataclasses import replace
 from random import Random
@@ -26,18 +26,20 @@ async def close(berth, pod, annotations=MARK):
     await berth.change("Pod", pod, {"metadata": {"annotations": annotations}})
 
 
-async def test_a_step_waits_for_a_slot_of_its_leaving_pod_and_other_runs_for_its_reopening():
+@pytest.mark.parametrize("workspace", ["", "mine"], ids=["a task", "a person's workspace"])
+async def test_a_step_waits_for_a_slot_of_its_leaving_pod_and_other_runs_for_its_reopening(workspace):
     async with virtual_cluster(pods=1, slots=1) as cluster:
         kruntimes = cluster.kruntimes
-        await kruntimes.create(manifests.workspace("w"))
-        await kruntimes.create(manifests.task("first", "sleep 5"))
+        await kruntimes.create(manifests.workspace("mine"))
+        await kruntimes.create(manifests.workflow_run("ci", build=manifests.job(1, 1)))
+        await cluster.settle()
+        await kruntimes.create(manifests.task("between", "sleep 5"))
         await cluster.run_for(1)
         await close(cluster.berth, "p1")
-        await kruntimes.create(manifests.task("other", "sleep 1"))
-        await kruntimes.create(manifests.task("step", "sleep 1", workspace="w"))
-        await cluster.run_for(1)
+        await kruntimes.create(manifests.task("other", "sleep 1", workspace=workspace))
+        await cluster.run_for(2)
         assert "1 RuntimePodLeaving" in kruntimes.status("other")["message"]
-        assert "1 InsufficientCapacity" in kruntimes.status("step")["message"]
+        assert "1 InsufficientCapacity" in kruntimes.status(run_name("ci", "build", "s1"))["message"]
         await cluster.run_for(9)
         assert kruntimes.unfinished() == {"other"}
         await close(cluster.berth, "p1", dict.fromkeys(MARK))
@@ -96,7 +98,6 @@ async def test_a_first_step_does_not_keep_the_only_pod_from_being_replaced():
 @pytest.mark.parametrize("restarts_at", [None, 1, 20, 78], ids=["never", "at once", "while it waits", "late"])
 @pytest.mark.parametrize("seconds_to_bind", [0, 3, 15])
 async def test_a_first_step_survives_its_leaving_pod_and_a_restart_of_berth(seconds_to_bind, restarts_at):
-    """After a slow binding, a restarted Berth cannot tell that the workspace of `test` has no files."""
     async with virtual_cluster() as cluster:
         kruntimes = cluster.kruntimes
         guard = VirtualGuard(cluster)
@@ -118,8 +119,7 @@ async def test_a_first_step_survives_its_leaving_pod_and_a_restart_of_berth(seco
 
         assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
         assert not kruntimes.journal.missed_files
-        if restarts_at is None:  # a long job might not end there before the deadline
-            assert [start.pod for start in kruntimes.journal.starts] == [OLD, OLD, NEW, NEW]
+        assert [start.pod for start in kruntimes.journal.starts] == [OLD, OLD, NEW, NEW]
 
 
 async def history(seed, annotations):

@@ -5,42 +5,44 @@ import pytest
 from berth_server.api.paging import ListQuery
 from berth_server.kinds.run.drain_losses import drain_losses_of
 from berth_server.kinds.run.first_use import no_moves
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.related import FORBIDDEN, FROM_FILES, Related
 from testkit import builders as b
 from testkit.harness import Harness, new_metrics
 
 METRICS = new_metrics()
-
-
-def workspace(*, owner="WorkflowRun", is_in_use=False, age=9000, idle_for=None):
-    made = b.workspace()
-    made["metadata"]["creationTimestamp"] = b.ago(age)
-    made["metadata"]["ownerReferences"] = [{"kind": owner, "name": "o", "controller": True}] if owner else []
-    made["status"]["conditions"] = [{"type": "InUse", "status": str(is_in_use), "lastTransitionTime": b.ago(1)}]
-    made["status"]["lastUsedTime"] = None if idle_for is None else b.ago(idle_for)
-    return made
+JOBS = b.workspace_of_job()
+BEGUN = b.workflow_of_job(s0="Succeeded")
+ASSIGNED = b.step_of_job("s0", on=b.runtime_pod("p1"), phase="Succeeded")
+NO_MOVES = no_moves("ns", "a test")
+BLIND = Related(PoolKey("Run", "", ""), FORBIDDEN, "", "WorkflowRun", "", 0, None)
+FILES = Related(PoolKey("Run", "", ""), FROM_FILES, "", "", "", 0, value=True)
 
 
 @pytest.mark.parametrize(
-    ("stored", "are_moves_on", "want_needed"),
+    ("stored", "marker", "want_needed"),
     [
-        pytest.param(workspace(is_in_use=True, idle_for=999), True, True, id="a long step"),
-        pytest.param(workspace(idle_for=50), True, True, id="between two steps"),
-        pytest.param(workspace(idle_for=70), True, False, id="an ended job"),
-        pytest.param(workspace(idle_for=70), False, False, id="an ended job, without moves"),
-        pytest.param(workspace(idle_for=9000), True, False, id="a waiting job"),
-        pytest.param(workspace(idle_for=9000), False, True, id="a waiting job that cannot move"),
-        pytest.param(workspace(), True, True, id="kruntimes reports no use"),
-        pytest.param(workspace(owner="Notebook", idle_for=999), True, True, id="of another controller"),
-        pytest.param(workspace(owner="", idle_for=999), True, True, id="a person's"),
-        pytest.param(workspace(owner="", age=0), True, True, id="a person's that was just bound"),
+        pytest.param([JOBS, BEGUN], None, True, id="a job in progress"),
+        pytest.param([JOBS, b.workflow_of_job(), ASSIGNED], None, True, id="only a Run shows that it has begun"),
+        pytest.param([b.workspace_of_job(first_run="x"), b.workflow_of_job()], None, True, id="moved for its step"),
+        pytest.param([JOBS, b.workflow_of_job(job="Succeeded")], None, False, id="an ended job"),
+        pytest.param([JOBS, b.workflow_of_job(s0="Succeeded", cancelRequested=True)], None, False, id="cancelled"),
+        pytest.param([JOBS, b.workflow_of_job(phase="Failed")], NO_MOVES, False, id="an ended job, without moves"),
+        pytest.param([JOBS, b.workflow_of_job()], None, False, id="a waiting job"),
+        pytest.param([JOBS, b.workflow_of_job()], NO_MOVES, True, id="a waiting job that cannot move"),
+        pytest.param([JOBS], None, False, id="a deleted WorkflowRun"),
+        pytest.param([JOBS], BLIND, True, id="without the right to list WorkflowRuns"),
+        pytest.param([JOBS], FILES, True, id="a file leaves out the WorkflowRun"),
+        pytest.param([JOBS, b.workflow_of_job(phase="Succeeded")], FILES, False, id="a file has it, finished"),
+        pytest.param([b.workspace()], None, True, id="of anybody else"),
     ],
 )
-async def test_whether_a_workspace_is_needed(stored, are_moves_on, want_needed):
+async def test_whether_a_workspace_is_needed(stored, marker, want_needed):
     session = b.run("session", mode={"session": {}})
-    berth = await Harness(b.runtime_pod("p1"), b.runtime_pod("p2"), stored, session, metrics=METRICS).start()
+    berth = await Harness(b.runtime_pod("p1"), b.runtime_pod("p2"), *stored, session, metrics=METRICS).start()
     state = berth.service.state
-    if not are_moves_on:
-        state.put_related(no_moves("ns", "a test"))
+    if marker:
+        state.put_related(marker)
 
     (summary,) = (await berth.inspector.list_runtimes(ListQuery(kind="Run", include_pods=True))).rows
     losses = list(drain_losses_of(state.candidates[berth.pod("p1").uid], [], state.related.values()))

@@ -1,7 +1,7 @@
-"""Keeps Runs from a Runtime Pod (row) that the guard is emptying, except those whose workspace is there.
+"""Keeps Runs from a Runtime Pod (row) that the guard is emptying, except the steps of a job that is there.
 
-Such a Run can start nowhere else, so it loses nothing by trying. A Run with an affinity can follow the next Run that
-matches, and so gets no exception: it might still be running at the guard's deadline.
+A job comes to an end, and the guard waits for that. No other Run gets an exception: the Runs of a person's workspace
+may never stop coming, and a Run with an affinity can follow the next Run that matches.
 
 The Pod keeps its slots for these Runs. Whatever counts the capacity of a pool uses `open_capacity`, which has none.
 """
@@ -12,8 +12,9 @@ from typing import ClassVar, Final
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.extension_points import FEASIBLE, Codes, FilterPlugin
-from berth_server.kinds.run.plugins.workspace_placement import row_of_files
+from berth_server.framework.extension_points import FEASIBLE, Codes
+from berth_server.framework.fast_paths import SignPlugin
+from berth_server.kinds.run.plugins.workspace_placement import row_of_job
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -26,7 +27,7 @@ _REOPENED: Final = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
 _WORKSPACE_CHANGED: Final = QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)
 
 
-class LeavingPods(FilterPlugin):
+class LeavingPods(SignPlugin):
     """Filter: rejects a Pod that the guard has marked. It comes first, because nothing else about that Pod matters."""
 
     NAME: ClassVar[str] = "LeavingPods"
@@ -41,14 +42,19 @@ class LeavingPods(FilterPlugin):
             return None
         codes = np.zeros(len(view.columns), np.uint8)
         codes[rows] = _LEAVING
-        if (own_row := row_of_files(item, view)) is not None:
+        if (own_row := row_of_job(item, view)) is not None:
             codes[own_row] = FEASIBLE
         return codes
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the name of the workspace."""
-        return parsed(item).workspace_name
+        """Return the job and the name of the workspace."""
+        return item.job, parsed(item).workspace_name
+
+    @override
+    def signature(self, item: Item, view: View) -> Hashable:
+        """All Runs without an exception are alike, so the queue rules them out together."""
+        return row_of_job(item, view)
 
     @override
     def filter(self, prepared: Codes, view: View, rows: Rows | slice) -> Codes:

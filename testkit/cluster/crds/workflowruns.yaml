@@ -1,4 +1,4 @@
-# WorkflowRuns of kruntimes, as far as the played controller reads and writes them.
+# WorkflowRuns of kruntimes, as far as Berth and the played controller read and write them.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

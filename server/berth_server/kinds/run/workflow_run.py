@@ -1,0 +1,56 @@
+"""Translates a WorkflowRun, and the labels of its Runs and workspaces, to the values of `objects.jobs`."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from berth_server.kinds.run.objects import JobStatus, RunOwner, StepStatus, WorkflowRun, WorkflowStatus
+from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Job, Workflow
+
+_UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
+_JOB_LABEL: Final = "kruntimes.io/workflow-job"
+_STEP_LABEL: Final = "kruntimes.io/workflow-step"
+_ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
+_ENDED: Final = Workflow(has_ended=True)
+
+
+def workflow_of(resource: WorkflowRun, inherited_labels: Collection[str] = ()) -> Workflow:
+    """Translate a WorkflowRun."""
+    metadata = resource.metadata
+    status = resource.status or WorkflowStatus()
+    is_cancelled = resource.spec is not None and resource.spec.cancel_requested
+    if status.phase in FINAL_PHASES or is_cancelled or metadata.deletion_timestamp:
+        return _ENDED
+
+    unfinished = ((name, job) for name, job in (status.jobs or {}).items() if job.phase not in FINAL_PHASES)
+    jobs = {f"{metadata.uid}/{name}": _job_of(job) for name, job in unfinished}
+    caller = next((owner for owner in metadata.owner_references or () if owner.kind == WORKFLOW_RUN), RunOwner())
+    labels = {key: value for key, value in (metadata.labels or {}).items() if key in inherited_labels}
+    return Workflow(jobs, caller=caller.name or "", caller_uid=caller.uid or "", labels=labels)
+
+
+def _job_of(job: JobStatus) -> Job:
+    steps = dict(_steps_with_runs(job))
+    return Job(
+        steps=tuple(steps),
+        has_finished_step=any(step.phase == "Succeeded" for step in steps.values()),
+        runs=tuple(step.run_name for step in steps.values() if step.run_name),
+        calls=job.workflow_run_name,
+    )
+
+
+def _steps_with_runs(job: JobStatus) -> Iterator[tuple[str, StepStatus]]:
+    """Yield each step that gets a Run, with its full name. An Action has a Run for each of its own steps."""
+    for step in job.steps or ():
+        if step.action_steps:
+            yield from ((f"{step.name}/{inner.name}", inner) for inner in step.action_steps)
+        else:
+            yield step.name, step
+
+
+def job_and_step(labels: Mapping[str, str] | None) -> tuple[str, str]:
+    """Return the key of the job, and the name of the step, for a Run or a workspace. Each may be empty."""
+    if not labels or _JOB_LABEL not in labels:
+        return "", ""
+    job = f"{labels.get(_UID_LABEL, '')}/{labels[_JOB_LABEL]}"
+    step = labels.get(_STEP_LABEL, "")
+    return job, f"{step}/{labels[_ACTION_STEP_LABEL]}" if _ACTION_STEP_LABEL in labels else step

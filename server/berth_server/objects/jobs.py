@@ -1,0 +1,107 @@
+"""The jobs of kruntimes' Workflows, and how far each is. The scheduler, the guard and the questions all ask `progress`.
+
+A job is a sequence of steps on one Runtime Pod, and each step is a Run. A WorkflowRun's status lists all steps before
+the first Run is created, and each Run has its job and its step in labels.
+
+A job is known by its *key*: the UID of its WorkflowRun, a slash, and its name. A step is known by its name, which
+inside an Action is followed by a slash and the name of the Action's own step.
+"""
+
+from collections.abc import Mapping
+from dataclasses import field
+from enum import Enum
+from typing import Final
+
+from berth_server.objects.frozen import read_only
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.sensitive import OMITTED, PSEUDONYM
+
+WORKFLOW_RUN: Final = "WorkflowRun"
+FINAL_PHASES: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled", "Skipped"})
+"""Of a Run, a job or a WorkflowRun."""
+
+
+class Progress(Enum):
+    """The states of a job."""
+
+    NOT_BEGUN = "not begun"
+    IN_PROGRESS = "in progress"
+    ENDED = "ended"
+
+
+@read_only
+class Job:
+    """A job that its WorkflowRun has not ended."""
+
+    steps: tuple[str, ...] = field(default=(), metadata=PSEUDONYM)
+    """In order. A job that calls another Workflow has none."""
+    has_finished_step: bool = False
+    runs: tuple[str, ...] = ()
+    """The names of the Runs that the status shows, in order. kruntimes creates a Run before it shows it."""
+    calls: str = ""
+    """The name of the WorkflowRun that the job has called, or ""."""
+
+    def position(self, step: str) -> int:
+        """Return how many steps come before this one, or -1 if the job has no such step."""
+        return self.steps.index(step) if step in self.steps else -1
+
+
+@read_only
+class Workflow:
+    """A WorkflowRun as last observed. Of one that has ended, only that fact is kept."""
+
+    jobs: Mapping[str, Job] = field(default_factory=dict, metadata=PSEUDONYM)
+    """The unfinished jobs, by their keys."""
+    has_ended: bool = False
+    """Whether it creates no further Run."""
+    caller: str = ""
+    """The name of the WorkflowRun that has called it, or ""."""
+    caller_uid: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=OMITTED)
+    """Those that its steps inherit."""
+
+
+def progress(job: Job | None, step: str = "", phase: str = "", *, was_assigned: bool = False) -> Progress:
+    """Say how far a job is. `step` and `phase` are those of its latest Run, which shows news before the status does.
+
+    The job's own phase cannot tell: it is Running while the first step still waits, and stays so after a cancellation.
+    """
+    if job is None:
+        return Progress.ENDED
+    position = job.position(step)
+    is_last_step = position == len(job.steps) - 1
+    if phase in FINAL_PHASES and (phase != "Succeeded" or is_last_step):
+        return Progress.ENDED
+    has_begun = was_assigned or job.has_finished_step or position > 0 or phase not in ("", "Pending")
+    return Progress.IN_PROGRESS if has_begun else Progress.NOT_BEGUN
+
+
+def workflow_key(run: Item) -> RelatedKey:
+    """Return the key under which the state has the WorkflowRun of a step."""
+    return run.kind, WORKFLOW_RUN, run.namespace, run.workflow.partition("/")[2]
+
+
+def job_in(workflow: Related | None, key: str) -> Job | None:
+    """Return the job with this key, unless it has ended or its WorkflowRun is unknown."""
+    return None if workflow is None else workflow.value.jobs.get(key)
+
+
+def job_of(run: Item, related: Mapping[RelatedKey, Related]) -> Job | None:
+    """Return the unfinished job of which the Run is a step, if there is one."""
+    return job_in(related.get(workflow_key(run)), run.job) if run.job else None
+
+
+def workflow_uid(job_key: str) -> str:
+    """Return the UID of a job's WorkflowRun."""
+    return job_key.partition("/")[0]
+
+
+def job_name(job_key: str) -> str:
+    """Return a job's name within its WorkflowRun."""
+    return job_key.partition("/")[2]
+
+
+def describe_job(step: Item) -> str:
+    """Return a text such as `job build of WorkflowRun/ci`."""
+    return f"job {job_name(step.job)} of {step.workflow}"

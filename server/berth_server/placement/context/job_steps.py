@@ -1,0 +1,167 @@
+"""Makes the Runs of a Workflow's job one piece of work: they inherit from their WorkflowRun, and pass on their slot.
+
+kruntimes creates a job's next step only after the last has ended. So the step that has succeeded keeps its place on the
+Runtime Pod, and then the next step keeps it until it is reserved. See `Item.job_slot` and `state.kept_places`.
+
+All of this follows from the watches. Nothing is written, so a standby and a restarted server come to the same result.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from berth_server.framework.kinds import Kinds
+from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.objects.frozen import Mutable
+from berth_server.objects.item import SLOTS, Item, is_waiting
+from berth_server.objects.jobs import WORKFLOW_RUN, Job, Progress, job_of, progress, workflow_key, workflow_uid
+from berth_server.objects.priority_classes import PRIORITY_LABEL, NamedPriority
+from berth_server.objects.related import Related
+from berth_server.placement.context.priorities import with_priority
+from berth_server.placement.context.timers import Deadlines
+from berth_server.state.cluster import ClusterState
+
+IDLE_SLOT_SECONDS: Final = 60.0
+"""How long a Run keeps a slot that nobody uses, for example while kruntimes' controller is down."""
+_DEEPEST_CALL: Final = 16
+"""Bounds a walk along called Workflows, whose owner references could form a cycle."""
+
+
+class _Latest(Mutable):
+    """What the Runs have shown of an unfinished job."""
+
+    run_uid: str = ""
+    position: int = 0
+    phase: str = ""
+    pod: str = ""
+    """The name of the Runtime Pod of that step, or of one before it."""
+
+
+class JobSteps:
+    """`store` puts a new version of an item into the state. Its caller runs the timers of `expiries`."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        kinds: Kinds,
+        store: Callable[[Item], None],
+        clock: Clock,
+        schedule_wakeup: ScheduleWakeup,
+    ) -> None:
+        self._state = state
+        self._kinds = kinds
+        self._store = store
+        self._clock = clock
+        self._latest: dict[str, _Latest] = {}
+        """By the key of the job."""
+        self.expiries: Deadlines[str] = Deadlines(self._expire, schedule_wakeup)
+        """By the UID of a Run that keeps a slot."""
+
+    def put_step(self, run: Item) -> None:
+        """Store a version of a step, as its kind has translated it."""
+        self._store(self._with_inheritance(run))
+        self._follow(run.uid)
+
+    def workflow_changed(self, before: Related | None, after: Related | None) -> None:
+        """Handle a WorkflowRun that was added, updated or deleted."""
+        old_jobs = before.value.jobs if before else {}
+        new_jobs = after.value.jobs if after else {}
+        for key in [key for key in old_jobs if key not in new_jobs]:
+            self._set_slot(self._latest.pop(key, _Latest()).run_uid, "")
+        if after is None:
+            return
+
+        # The watch of Runs may have been ahead of this one.
+        for key, job in new_jobs.items():
+            if job != old_jobs.get(key):
+                self._catch_up(after, key, job)
+        if before is None or before.value.labels != after.value.labels:
+            self._pass_on_labels(after, _DEEPEST_CALL)
+
+    def _catch_up(self, workflow: Related, key: str, job: Job) -> None:
+        named = (self._state.item_uids.get((workflow.near.kind, workflow.namespace, name)) for name in job.runs)
+        for uid in filter(None, named):
+            self._follow(uid)
+        run = self._state.items.get(self._latest.get(key, _Latest()).run_uid)
+        if run is not None and (updated := self._with_inheritance(run)) != run:
+            self._store(updated)
+
+    # --- the team and the priority ------------------------------------------------------------------------------------
+
+    def _pass_on_labels(self, workflow: Related, depth: int) -> None:
+        for key, job in workflow.value.jobs.items():
+            self._catch_up(workflow, key, job)
+            called = self._state.related.get((workflow.near.kind, WORKFLOW_RUN, workflow.namespace, job.calls))
+            if called is not None and depth:
+                self._pass_on_labels(called, depth - 1)
+
+    def _with_inheritance(self, run: Item) -> Item:
+        """A step's own label counts first, then that of its WorkflowRun, and then those of the callers."""
+        labels = run.labels
+        for workflow in self._workflows_above(run):
+            labels = workflow.value.labels | labels
+        class_name = labels.get(PRIORITY_LABEL)
+        priority_class = NamedPriority(class_name) if class_name else None
+        share = None if run.share is None else labels.get(self._kinds[run.kind].share_by, "")
+        return with_priority(self._state, replace(run, priority_class=priority_class, priority=0, share=share))
+
+    def _workflows_above(self, run: Item) -> Iterator[Related]:
+        kind, _resource, namespace, name = workflow_key(run)
+        uid = workflow_uid(run.job)
+        for _ in range(_DEEPEST_CALL):
+            workflow = self._state.related.get((kind, WORKFLOW_RUN, namespace, name))
+            if workflow is None or workflow.uid != uid:
+                return
+            yield workflow
+            name = workflow.value.caller
+            uid = workflow.value.caller_uid
+
+    # --- the slot -----------------------------------------------------------------------------------------------------
+
+    def _follow(self, uid: str) -> None:
+        """Pass the job's slot on, if this Run tells something new. A list shows the steps in any order."""
+        run = self._state.items[uid]
+        job = job_of(run, self._state.related)
+        if job is None or (position := job.position(run.step)) < 0:
+            return
+        known = self._latest.get(run.job, _Latest())
+        if position >= known.position:
+            latest = _Latest(uid, position, run.phase or "Pending", run.assigned_name or known.pod)
+        else:
+            latest = replace(known, pod=known.pod or run.assigned_name)
+        if latest == known:
+            return  # so a slot that has expired stays free
+
+        self._latest[run.job] = latest
+        self._set_slot(latest.run_uid, latest.pod if self._keeps_slot(job, latest.run_uid) else "")
+        if known.run_uid != latest.run_uid:
+            self._set_slot(known.run_uid, "")
+
+    def _keeps_slot(self, job: Job, uid: str) -> bool:
+        run = self._state.items.get(uid)
+        if run is None or run.group is not None or not (run.succeeded or is_waiting(run)):
+            return False
+        return progress(job, run.step, run.phase) is Progress.IN_PROGRESS
+
+    def _set_slot(self, uid: str, pod: str) -> None:
+        if pod:
+            self.expiries.set(uid, self._clock.monotonic() + IDLE_SLOT_SECONDS)
+        else:
+            self.expiries.cancel(uid)
+        run = self._state.items.get(uid)
+        if run is not None and run.job_slot != pod:
+            self._store(replace(run, job_slot=pod))
+
+    def _expire(self, uid: str) -> None:
+        """While other Runs have taken the slot, it costs nothing to stay ahead of the jobs that have not begun."""
+        run = self._state.items.get(uid)
+        if run is not None:
+            self._set_slot(uid, run.job_slot if is_waiting(run) and self._is_pod_full(run) else "")
+
+    def _is_pod_full(self, run: Item) -> bool:
+        pod = self._state.candidate_named(run.pool, run.job_slot)
+        if pod is None:
+            return False
+        has_session = any(other.is_exclusive for other in self._state.items_placed_on(pod.uid))
+        used = self._state.occupancy.ledger.use(pod.uid)
+        return has_session or used.get(SLOTS, 0) >= (pod.capacity or {}).get(SLOTS, 0)
