@@ -6,19 +6,20 @@ import signal
 import pytest
 import yaml
 
-from berth_server.api.ports import KubeError, ObjectRef, OutcomeUnknownError
+from berth_server.api.ports import KubeError, ObjectRef
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.priority_classes import PRIORITY_LABEL
 from testkit.builders import KINDS
 from testkit.chart.installed import PATIENT_LEASE
-from testkit.chart.values import config_of
-from testkit.cluster.api import admin, connected, path_of
+from testkit.cluster.api import admin, connected
 from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, running
 from testkit.cluster.replicas import Pair, start
-from testkit.files.markdown import examples
+from testkit.kruntimes import manifests
+from testkit.kruntimes.controller import GROUP_VERSION
 from testkit.paths import ROOT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -77,53 +78,68 @@ async def test_rights_without_priority_classes_keep_placing(cluster):
                 await api.send("DELETE", f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases")
 
 
-async def test_the_policy_limits_who_may_use_a_class(cluster):
-    grant(cluster, "runs", {"apiGroups": ["kruntimes.io"], "resources": ["runs"], "verbs": ["*"]})
+PRIORITY = {"labels": {PRIORITY_LABEL: "urgent"}}
+OWNER = {"ownerReferences": [{"apiVersion": GROUP_VERSION, "kind": "WorkflowRun", "name": "hotfix", "uid": "1"}]}
+STEP = {"labels": {"kruntimes.io/workflowrun-uid": "1", "kruntimes.io/workflow-job": "build"}}
+OTHER_UID = {"labels": {"kruntimes.io/workflowrun-uid": "2"}}
+EDIT = {"labels": {"other": "edit"}}
+RUN = manifests.task("x", "true")
+WORKFLOW_RUN = manifests.workflow_run("x", build=manifests.job(1))
+NO_CLASS = "you may not use"
+NO_OWNER = "only kruntimes may"
+WRITES = {  # the manifest, the metadata with which it is stored already, the user's metadata, and the refusal
+    "a plain Run": (RUN, None, {}, ""),
+    "a plain WorkflowRun": (WORKFLOW_RUN, None, {}, ""),
+    "an urgent Run": (RUN, None, PRIORITY, NO_CLASS),
+    "an urgent WorkflowRun": (WORKFLOW_RUN, None, PRIORITY, NO_CLASS),
+    "a Run is made urgent": (RUN, {}, PRIORITY, NO_CLASS),
+    "a WorkflowRun is made urgent": (WORKFLOW_RUN, {}, PRIORITY, NO_CLASS),
+    "an urgent Run is edited": (RUN, PRIORITY, EDIT, ""),
+    "a forged step": (RUN, None, OWNER | STEP, NO_OWNER),
+    "a forged call": (WORKFLOW_RUN, None, OWNER, NO_OWNER),
+    "an owner only for the garbage collector": (RUN, None, OWNER, ""),
+    "the labels are added later": (RUN, OWNER, STEP, NO_OWNER),
+    "the owner is added later": (RUN, STEP, OWNER, NO_OWNER),
+    "a caller is added later": (WORKFLOW_RUN, {}, OWNER, NO_OWNER),
+    "a step changes its WorkflowRun": (RUN, OWNER | STEP, OTHER_UID, NO_OWNER),
+    "a step is edited": (RUN, OWNER | STEP, EDIT, ""),
+    "a step is orphaned": (RUN, OWNER | STEP, {"ownerReferences": None}, ""),
+}
+
+
+async def test_the_policy_limits_who_may_have_a_class(cluster):
+    grant(cluster, "runs", {"apiGroups": ["kruntimes.io"], "resources": ["runs", "workflowruns"], "verbs": ["*"]})
     cluster.call("POST", f"{ADMISSION}/validatingadmissionpolicies", POLICY)
     cluster.call("POST", f"{ADMISSION}/validatingadmissionpolicybindings", BINDING)
-    labels = {PRIORITY_LABEL: "urgent"}
     async with admin(cluster) as api, connected(cluster.kubeconfig("nobody")) as user:
 
-        async def answers(want):
+        async def refusal_of(manifest, stored, written):
+            path = f"/apis/{GROUP_VERSION}/namespaces/{await api.new_namespace()}/{manifest['kind'].lower()}s"
+            thing = manifest | {"metadata": manifest["metadata"] | (written if stored is None else stored)}
             try:
-                await user.send(
-                    "POST", path_of("Run", "default") + "?dryRun=All", run_manifest("default", "x", labels=labels)
-                )
+                if stored is None:
+                    await user.send("POST", path, thing)
+                else:
+                    created = await api.send("POST", path, thing)
+                    await user.send("PUT", f"{path}/x", merge_patch(created, {"metadata": written}))
             except KubeError as error:
-                return want in str(error)
-            return want == "accepted"
+                return next((words for words in (NO_CLASS, NO_OWNER) if words in str(error)), str(error))
+            return ""
 
-        await eventually(lambda: answers("you may not use"))
-        await user.create(run_manifest("default", "plain"))
-        with pytest.raises(KubeError, match="you may not use"):
-            await user.patch("Run", "default", "plain", {"metadata": {"labels": labels}}, status=False)
-        await api.create(run_manifest("default", "urgent", labels=labels))
-        await user.patch("Run", "default", "urgent", {"metadata": {"labels": {"other": "edit"}}}, status=False)
+        async def until_refusals_are(*remaining):
+            async def has_settled():
+                found = {await refusal_of(*WRITES[name][:3]) for name in ("an urgent Run", "a forged call")}
+                return found - {""} == set(remaining)
+
+            await eventually(has_settled)
+            found = {name: await refusal_of(*case[:3]) for name, case in WRITES.items()}
+            assert found == {name: want if want in remaining else "" for name, (*_, want) in WRITES.items()}
+
+        await until_refusals_are(NO_CLASS, NO_OWNER)
         grant(cluster, "urgent", *ROLE["rules"])
-        await eventually(lambda: answers("accepted"))
-
-
-async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
-    policy, binding = yaml.safe_load_all(*examples("reference/runs", "yaml"))
-    # With any other label, the recommended set-up would see no teams.
-    share_by = config_of(ROOT / "examples/helm/kruntimes.yaml").share_by
-    cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicies", policy)
-    cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicybindings", binding)
-    owner = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "WorkflowRun", "name": "search-nightly", "uid": "1"}
-    async with admin(cluster) as api:
-
-        async def gets_labels(want, *owners):
-            run = run_manifest("default", "x", labels={"step": "a"})
-            run["metadata"]["ownerReferences"] = owners
-            try:
-                admitted = await api.send("POST", path_of("Run", "default") + "?dryRun=All", run)
-            except OutcomeUnknownError:  # 503, until the admission plugin has loaded the schema of the new CRD
-                return False
-            return admitted["metadata"]["labels"] == want
-
-        await eventually(lambda: gets_labels({"step": "a", share_by: "search"}, owner))
-        assert await gets_labels({"step": "a"}, owner | {"kind": "Job"})
-        assert await gets_labels({"step": "a"})
+        await until_refusals_are(NO_OWNER)
+        grant(cluster, "kruntimes", {"apiGroups": ["*"], "resources": ["workflowruns/status"], "verbs": ["patch"]})
+        await until_refusals_are()
 
 
 @pytest.mark.timeout(600)
