@@ -324,7 +324,7 @@ async def test_no_busy_pod_passes_when_200_are_evicted_at_once(stage):
         await api.patch("Run", "default", name, {"status": {"phase": "Running", "assignedPod": name}})
 
     outcomes = await asyncio.gather(*(stage.evict(name, "default") for name in names), return_exceptions=True)
-    assert Counter(map(type, outcomes)) == {ThrottledError: len(names)}
+    assert Counter(map(type, outcomes)) == {ThrottledError: len(names)}, {str(each)[:80] for each in outcomes}
 
 
 @pytest.mark.parametrize("longest_wait", ["3s"])
