@@ -15,6 +15,7 @@ _BITS_OF_A_COUNT: Final = 10
 class Drawback(Enum):
     """Each outweighs any amount of those above it. The value follows the candidate's name in Score and in `why`."""
 
+    SPARE = "is left for sessions"
     JOB_SLOT = "keeps its free slot for"
     FAILURES = "has failed or not started its last Runs"
     WORKSPACES = "has workspaces, whose Runs a session would keep waiting"

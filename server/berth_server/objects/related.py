@@ -32,6 +32,8 @@ OLDER_API: Final = "OlderApi"
 """Like FORBIDDEN, for a resource that an older cluster serves differently. Its value is an `OlderApi`."""
 FROM_FILES: Final = "FromFiles"
 """The `kind` of a marker without a name: the cluster was loaded from files, which may leave out whole kinds."""
+HAD_SESSION: Final = "HadSession"
+"""The `kind` of a marker that is named after a runtime. It outlasts the sessions, whose Runs kruntimes' SDK deletes."""
 DEVICE_CLASS: Final = "DeviceClass"
 """The kind of a related object that can add capacity: its devices can provide a resource that no Node advertises."""
 
