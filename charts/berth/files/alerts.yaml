@@ -163,6 +163,15 @@ groups:
             `berth why -A` says what the Runs lack, and how many more Runtime Pods would start them. With
             kinds.run.poolMetrics, the labels name the runtime.
           runbook: docs/tasks/alerts.md#berthrunswaitlong
+      - alert: BerthPodStaysPaused
+        # In a quiet pool a pause lapses after ten minutes, and the next failure renews it.
+        expr: max(max_over_time(berth_paused_runtime_pods{job="berth-metrics",namespace="berth"}[5m])) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: A Runtime Pod stays paused, because its Runs keep failing.
+          description: "`berth get candidates -A` shows the Pod as Paused. Read its logs, and repair or delete it."
+          runbook: docs/tasks/alerts.md#berthpodstayspaused
       - alert: BerthGuardLostRuns
         expr: max(increase(berth_guard_lost_runs_total{job="berth-guard",namespace="berth"}[30m])) > 0
         labels: {severity: warning}
