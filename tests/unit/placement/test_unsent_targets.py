@@ -18,6 +18,7 @@ from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from berth_server.inspection.replay.dump import _list_queue
 from berth_server.queue.wait import WaitReason
+from berth_server.state.kept_places import KeepCause
 from testkit.builders import joins, run, runtime_pod, term
 from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -180,6 +181,7 @@ async def test_a_worker_keeps_its_slot_exactly_until_its_targets_reservation_end
 
 async def test_a_deleted_worker_frees_its_slot():
     harness, _ = await worker_awaits_cache(False, run("later"))
+    assert [record.value.cause for record in harness.service.state.kept_places.records()] == [KeepCause.TARGET]
     await harness.delete("Run", "worker")
     harness.pump()
     await harness.drive()

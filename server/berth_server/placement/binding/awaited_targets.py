@@ -16,7 +16,7 @@ from berth_server.objects.related import RelatedKey
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.validity import unsent_targets
-from berth_server.state.kept_places import KeptPlace
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
 
@@ -30,7 +30,7 @@ class AwaitedTargets:
 
     def keep_places(self, hold: Sequence[Reservation], entry_uid: str) -> None:
         """Keep the places of reservations that have just ended, because their targets are not bound yet."""
-        places = [KeptPlace(reservation.candidate.name).related(reservation.item) for reservation in hold]
+        places = [KeptPlace(each.candidate.name, KeepCause.TARGET).related(each.item) for each in hold]
         targets = unsent_targets(self._context.reader, self._context.reservations, hold)
         must_yield = self._is_a_holder_in_line(targets)
         for place in places:

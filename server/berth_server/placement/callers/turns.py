@@ -32,7 +32,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import PendingStatusReporter
-from berth_server.state.kept_places import KeptPlace
+from berth_server.state.kept_places import retry_key
 from berth_server.state.reservation_records import End, Reservation
 
 UNKNOWN_OWNER: Final = ""
@@ -168,9 +168,7 @@ class Turns:
         if standing is not None:
             state.remove_related(standing.related.key)
         for item in self._waiting_items(uid):
-            # The state stores a kept place as a related object. The candidate is no part of its key.
-            key_of_place = KeptPlace("").related(item).key
-            state.remove_related(key_of_place)
+            state.remove_related(retry_key(item))
         self._context.ingest.flush_events()
 
     # --- the words NO_CALLER in the status ------------------------------------------------------------------------

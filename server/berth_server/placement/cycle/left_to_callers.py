@@ -24,7 +24,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.queue.entry import GroupBoost
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.kept_places import KeptPlace
+from berth_server.state.kept_places import KeepCause, KeptPlace
 
 WAITING_FOR_CALLER: Final = "WaitingForCaller"
 PARTLY_BOUND: Final = "PartlyBound"
@@ -143,5 +143,5 @@ def keep_places(context: ContextParts, placed: Iterable[Placed], until: float) -
     for member in placed:
         if candidate := context.state.candidates.get(member.candidate):
             # The state stores a kept place as a related object, which is removed after `seconds`.
-            context.ingest.put_own(KeptPlace(candidate.name).related(member.item), seconds)
+            context.ingest.put_own(KeptPlace(candidate.name, KeepCause.CALLER).related(member.item), seconds)
     context.ingest.flush_events()
