@@ -2,7 +2,8 @@
 
     python -m testkit.kruntimes.stories FIRST_SEED COUNT
 
-No two schedulers place at once, because docs/reference/runs.md names that as a limit.
+Two things do not happen, because docs/reference/runs.md names them as limits. No two schedulers place at once. And if
+another scheduler has placed a Run that is no step in a job's workspace, nobody deletes that Run.
 """
 
 import asyncio
@@ -28,6 +29,7 @@ from testkit.kruntimes.embedded_api import EmbeddedApi
 from testkit.kruntimes.played import Kruntimes
 from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.virtual import seeded_store, start_berth
+from testkit.kruntimes.workflows import run_name, workspace_name
 
 _TICKS: Final = 45
 _WATCHED: Final = ("Pod", "Run", WORKSPACE, "WorkflowRun")
@@ -66,6 +68,9 @@ class Story:
         self.write_faults = self.rng.choice([0.0, 0.2, 0.5])
         self.has_caller = self.rng.random() < 0.75
         """A caller takes any Pod that Berth allows. The driver would mostly choose a workspace's own Pod anyway."""
+        self.visitors: set[str] = set()
+        """The Runs that use a job's workspace, and are no steps."""
+        self.keeps_visitors = False
         self.crashes_while_binding = False
         self.denies_first_binds = False
         """Whether the first Run of a shared workspace is not bound before the next restart, so that others pass it."""
@@ -78,27 +83,29 @@ class Story:
     async def play(self) -> None:
         """Raises AssertionError if a Run has started where its files are not."""
         rng = self.rng
-        for _ in range(3):
+        for _ in range(4):
             self._add_pod()
         self.is_their_turn = rng.random() < 0.3
         self.replicas = [await self._new_replica() for _ in range(2)]
         self.store.held = True
 
-        work = rng.choice([[self.start_workflow], [self.share_workspace, self.share_workspace, self.add_shared_run]])
+        jobs = [self.start_workflow]
+        visited_jobs = [self.start_workflow, self.visit_workspace]
+        work = rng.choice([jobs, jobs, visited_jobs, visited_jobs, [self.share_workspace, self.add_shared_run]])
         faults = rng.choice(
             [
                 [self.switch_scheduler, self.switch_and_restart, self.stop_controllers],
                 [self.switch_scheduler, self.break_watch, self.stall_watch],
-                [self.fail_over, self.stall_watch, self.delete_waiting_run],
+                [self.fail_over, self.stall_standby, self.delete_waiting_run],
                 [self.fail_over, self.restart_all, self.replace_pod],
                 [self.restart_all, self.replace_pod, self.sicken_pod, self.release],
                 [self.switch_and_restart, self.delay_workflows],
                 [self.upgrade_node, self.stall_watch],
             ]
         )
-        is_shared = self.share_workspace in work
-        self.crashes_while_binding = self.upgrade_node in faults or (is_shared and self.fail_over in faults)
-        self.denies_first_binds = is_shared and self.restart_all in faults
+        self.crashes_while_binding = self.upgrade_node in faults or self.fail_over in faults
+        self.denies_first_binds = self.share_workspace in work and self.restart_all in faults
+        self.keeps_visitors = self.is_their_turn or self.switch_scheduler in faults or self.switch_and_restart in faults
         clean_ups = rng.choice([0.1, 1.0, 1.0, 1.0])
         try:
             for self.tick in range(_TICKS):
@@ -216,10 +223,21 @@ class Story:
 
     async def start_workflow(self) -> None:
         def seconds() -> list[int]:
-            return [self.rng.choice([2, 3, 4, 12]) for _ in range(self.rng.randint(2, 3))]
+            return [self.rng.choice([1, 1, 2, 3, 12]) for _ in range(self.rng.randint(2, 3))]
 
         jobs = {"build": manifests.job(*seconds()), "test": manifests.job(*seconds(), needs=["build"])}
         await self.kruntimes.create(manifests.workflow_run(f"ci{next(self.numbers)}", **jobs))
+
+    async def visit_workspace(self) -> None:
+        """Somebody leaves files for a job that waits for another."""
+        flows = self.kruntimes.cache.all("WorkflowRun").items()
+        jobs = {flow: status_of(thing).get("jobs", {}).get("test", {}) for flow, thing in flows}
+        for flow in self._pick(flow for flow, job in jobs.items() if job.get("phase") == "Waiting"):
+            name = f"v{next(self.numbers)}"
+            workspace = workspace_name(flow, "test")
+            self.visitors.add(name)
+            self.workspace_of_run[name] = self.workspace_of_run[run_name(flow, "test", "s0")] = workspace
+            await self.kruntimes.create(manifests.task(name, "sleep 1", workspace=workspace))
 
     async def share_workspace(self) -> None:
         """Create the workspace of a person, or of another controller."""
@@ -246,16 +264,18 @@ class Story:
             await self.kruntimes.create(manifests.task(name, script, workspace=workspace, retryPolicy=retry))
 
     async def release(self) -> None:
-        for name in self.shared[-1:]:
+        for name in list(self.kruntimes.cache.all(WORKSPACE))[-1:]:
             workspace = self.kruntimes.cache.get(WORKSPACE, name)
             await self.kruntimes.cache.set_status(workspace, status_of(workspace) | {"phase": "Released"})
             self.released.append(name)
 
     async def delete_finished_runs(self) -> None:
         # A Workflow repeats a step whose Run goes before it has seen the end. That is seldom wanted here.
-        awaited = self._running_steps() if self.rng.random() < 0.9 else set()
+        awaited = self._running_steps() if self.rng.random() < 0.95 else set()
+        if self.keeps_visitors:
+            awaited = self._running_steps() | self.visitors
         for name, phase in self.kruntimes.phases().items():
-            is_given_up = phase == "Running" and name in self.workspace_of_run and self.rng.random() < 0.3
+            is_given_up = phase == "Running" and name.startswith("r") and self.rng.random() < 0.3
             if (phase in statuses.ENDED and name not in awaited) or is_given_up:
                 await self.kruntimes.delete("Run", name)
 
@@ -301,10 +321,14 @@ class Story:
     async def stall_watch(self) -> None:
         self.rng.choice(self.replicas).stalled_until[self.rng.choice(_WATCHED)] = self.tick + self.rng.randint(2, 15)
 
+    async def stall_standby(self) -> None:
+        self.replicas[-1].stalled_until[self.rng.choice([WORKSPACE, "WorkflowRun"])] = self.tick + 15
+
     async def break_watch(self) -> None:
         for replica in self.replicas:
             replica.has_lost_runs = True
             replica.stalled_until["Run"] = self.tick + self.rng.randint(5, 20)
+            replica.stalled_until["WorkflowRun"] = self.tick + self.rng.choice([0, 25])
 
     async def fail_over(self) -> None:
         await self._kill(self.replicas.pop(0))

@@ -25,17 +25,16 @@ async def test_no_run_misses_its_files(seed, part):
 
 # The last column is a seed that catches the defect. If the stories change, the search goes on from there.
 DEFECTS = {
-    "a person's": (workspace._may_move, "is_of_job or is_unbound", "True", 0),
-    "released": (workspace._may_move, 'status.phase == "Released" or ', "", 0),
-    "a Run was seen": (first_use.is_unused, " or related(USE, run.namespace, workspace.name)", "", 0),
-    "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 0),
-    "another Run's move": (first_use.is_unused, "workspace.first_run != run.uid or ", "", 0),
-    "a bind may land": (first_use.is_unused, " or not has_left_pod", "", 0),
-    "an unknown job": (first_use.is_unused, "job is not None and", "job is None or", 0),
-    "a later step": (jobs.progress, " or position > 0", "", 0),
-    "a finished step": (jobs.progress, " or job.has_finished_step", "", 0),
-    "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 0),
-    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 0),
+    "released": (workspace._may_move, 'status.phase == "Released" or ', "", 139),
+    "a Run was seen": (first_use.is_unused, " or related(USE, run.namespace, workspace.name)", "", 108),
+    "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 1),
+    "another Run's move": (first_use.is_unused, "workspace.first_run != run.uid or ", "", 1),
+    "a bind may land": (first_use.is_unused, " or not has_left_pod", "", 58),
+    "an unknown job": (first_use.is_unused, "job is not None and", "job is None or", 184),
+    "a later step": (jobs.progress, " or position > 0", "", 146),
+    "an unmarked stay": (workspace_placement._filter_by_movable_workspace, " or needs_mark", "", 94),
+    "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 48),
+    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 32),
 }
 
 

@@ -1,8 +1,9 @@
-"""The guard's memory does not depend on what its Runs contain or print."""
+"""Memory does not depend on what Runs contain or print, and hardly on finished Workflows."""
 
 import asyncio
 import gc
 import tracemalloc
+from uuid import UUID
 
 import pytest
 
@@ -16,9 +17,10 @@ from testkit.builders import run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.paging_server import PagingServer
-from testkit.harness import new_metrics
+from testkit.harness import Harness, new_metrics
 
 RUNS = 200
+WORKFLOW_RUNS = 2000
 TEXT = "x" * 256 * 1024
 MIB = 2**20
 
@@ -66,3 +68,26 @@ async def test_a_list_of_50_mib_is_neither_held_at_once_nor_kept(fields, phase):
     assert server.largest > len(TEXT)
     assert kept < MIB
     assert peak < 24 * MIB
+
+
+def finished_workflow_run(number):
+    steps = [{"name": f"s{step}", "phase": "Succeeded", "runName": f"ci-{number}-{step}"} for step in range(4)]
+    jobs = {f"j{job}": {"phase": "Succeeded", "steps": steps} for job in range(5)}
+    metadata = {"namespace": "ns", "name": f"pull-request-{number}", "uid": str(UUID(int=number))}
+    return {"kind": "WorkflowRun", "metadata": metadata, "status": {"phase": "Succeeded", "jobs": jobs}}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("program", ["guard", "server"])
+async def test_a_finished_workflow_run_costs_less_than_1_kib(program):
+    berth = Harness(*map(finished_workflow_run, range(WORKFLOW_RUNS)))
+    view = GuardView(berth.api, berth.clock)
+    tracemalloc.start()
+    try:
+        await (view._list("WorkflowRun") if program == "guard" else berth.relist("WorkflowRun"))
+        berth.seen.clear()
+        gc.collect()
+        kept, _peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert 0 < kept < WORKFLOW_RUNS * 1024
