@@ -7,7 +7,7 @@ from typing import Final
 from testkit.paths import ROOT
 from testkit.programs import needs
 
-COMMIT: Final = "89ee6e25"
+COMMIT: Final = "2be7dc8d"
 
 
 def export(folder: Path, *paths: str, commit: str = COMMIT) -> None:

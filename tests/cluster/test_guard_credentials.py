@@ -101,7 +101,7 @@ async def test_a_busy_pod_is_protected_throughout_repeated_syncs(stage, deploy):
 
 
 async def test_helm_hands_the_credentials_of_0_12_0_over_and_back(stage, tmp_path):
-    release.export(tmp_path / "old", "charts/berth", commit="2be7dc8d")
+    release.export(tmp_path / "old", "charts/berth")
     await stage.terminal.output(UPGRADE.replace(str(CHART), "old/charts/berth"))
     before = stage.credentials()
     await stage.terminal.output(UPGRADE)

@@ -48,7 +48,10 @@ FORMAT_2 = [
     "dump-2-1d1710de-full-cluster",
     "dump-2-1d1710de-records",  # the record types that no earlier dump has
     "dump-2-89ee6e25-sessions",
+    "dump-2-2be7dc8d-workflow",
 ]
+MIGRATED_AWAY = {"has_controller", "is_of_workflow", "idle_since", "busy_since", "job_lasts_until"}
+"""The fields from which 0.12.0 inferred the job of a workspace."""
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
 
@@ -147,6 +150,9 @@ async def test_format_2_is_read_whole(name):
     unmarked = stored(name).replace('"redacted":true', '"redacted":false')
     original = json.loads(unmarked)
     text = "".join([chunk async for chunk in write(read(unmarked.encode(), RECORDS), RECORDS)])
+    for related in original["related"]:
+        if related["kind"] == "PersistentWorkspace":
+            related["value"] = {key: value for key, value in related["value"].items() if key not in MIGRATED_AWAY}
     assert restricted_to(original, json.loads(text)) == original
 
 
