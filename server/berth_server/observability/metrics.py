@@ -2,7 +2,7 @@
 
 Each label has a fixed set of values. A metric with labels is a mapping from each allowed value to its series, so an
 unknown value raises KeyError instead of creating a series. No label value is the name of an object, a namespace or a
-requested resource. The exception is `_PoolGauge`, whose series `kinds.run.poolMetrics` limits.
+requested resource. The exceptions are `_PoolGauge` and `_TeamHistogram`, whose series `kinds.run.poolMetrics` limits.
 """
 
 from __future__ import annotations
@@ -44,6 +44,12 @@ WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")
 EXTENDER_VERBS: Final = ("filter", "prioritize", "preempt", "bind")
 EXTENDER_RESULTS: Final = ("ok", "refused", "redirected", "invalid", "denied", "error")
+
+MAX_TEAMS: Final = 20
+"""How many teams of one pool have series of their own."""
+OTHER_TEAMS: Final = "(other)"
+"""No label of Kubernetes can have this value."""
+IDLE_TEAM_SECONDS: Final = 6 * 3600.0
 
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 ObserveCall = Callable[[str, float], None]
@@ -90,6 +96,37 @@ class _PoolGauge:
         for pool, value in values.items():
             self._family.labels(*pool).set(value)
         self._pools = set(values)
+
+
+class _TeamHistogram:
+    """A histogram with a series for each (namespace, runtime, team) that was observed lately, within fixed limits.
+
+    A newcomer displaces nobody, so a flood of labels neither resets the series of real teams nor fills Prometheus.
+    """
+
+    def __init__(self, family: Histogram) -> None:
+        self.max_pools = 0
+        self._family = family
+        self._observed_at: dict[tuple[str, str], dict[str, float]] = {}
+
+    def observe(self, pool: tuple[str, str], team: str, seconds: float, now: float) -> None:
+        """Record one value, unless the pool is beyond the limit. `now` is a monotonic time."""
+        if pool not in self._observed_at and len(self._observed_at) >= self.max_pools:
+            return
+        teams = self._observed_at.setdefault(pool, {})
+        if team not in teams and len(teams.keys() - {OTHER_TEAMS}) >= MAX_TEAMS:
+            team = OTHER_TEAMS
+        teams[team] = now
+        self._family.labels(*pool, team).observe(seconds)
+
+    def remove_idle(self, now: float) -> None:
+        """Free the places of teams and pools that have had no value for long."""
+        for pool, teams in list(self._observed_at.items()):
+            for team in [team for team, then in teams.items() if now - then > IDLE_TEAM_SECONDS]:
+                del teams[team]
+                self._family.remove(*pool, team)
+            if not teams:
+                del self._observed_at[pool]
 
 
 class _NoMetric:
@@ -392,6 +429,13 @@ class Metrics:
         self.pool_oldest_wait = gauge(
             "berth_pool_oldest_wait_seconds", "Seconds since the oldest waiting Run of a runtime was created, or 0."
         )
+        waits = self._new_histogram(
+            "berth_pool_wait_seconds",
+            "Time until a task, a session or the first step of a job was assigned, in seconds, by runtime and team.",
+            ["runtime_namespace", "runtime", "team"],
+            buckets=WAIT_BUCKETS,
+        )
+        self.pool_waits = _TeamHistogram(waits)
         self.pools_omitted = self._gauge(
             "berth_pools_omitted", "Pools of Runtime Pods without gauges, because kinds.run.poolMetrics is too low."
         )

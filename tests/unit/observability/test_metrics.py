@@ -56,6 +56,7 @@ WANT_FAMILIES = {
     "berth_oldest_run_wait_seconds": "gauge",
     "berth_oldest_unclaimed_run_seconds": "gauge",
     "berth_pool_oldest_wait_seconds": "gauge",
+    "berth_pool_wait_seconds": "histogram",
     "berth_pools_omitted": "gauge",
     "berth_overcommitted_candidates": "gauge",
     "berth_memory_limit_bytes": "gauge",

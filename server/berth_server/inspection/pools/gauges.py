@@ -31,6 +31,9 @@ async def keep_current(service: PlacementService, max_pools: int, log: Log) -> N
 
 async def refresh(service: PlacementService, max_pools: int) -> None:
     """Report at most `max_pools` pools, the longest wait first. Only the leader does, which has the reservations."""
+    service.metrics.pool_waits.max_pools = max_pools
+    service.metrics.pool_waits.remove_idle(service.clock.monotonic())
+
     pools = []
     if service.reader.replica.leader:
         survey = PoolSurvey(service, service.reader.now())
