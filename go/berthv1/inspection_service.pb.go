@@ -392,7 +392,13 @@ type RunSummary struct {
 	// For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any.
 	EndedOn string `protobuf:"bytes,12,opt,name=ended_on,json=endedOn,proto3" json:"ended_on,omitempty"`
 	// task, function or session. Empty if the Run has no mode that Berth knows.
-	Mode          string `protobuf:"bytes,13,opt,name=mode,proto3" json:"mode,omitempty"`
+	Mode string `protobuf:"bytes,13,opt,name=mode,proto3" json:"mode,omitempty"`
+	// The name of the WorkflowRun that has created the Run, if any.
+	WorkflowRun string `protobuf:"bytes,14,opt,name=workflow_run,json=workflowRun,proto3" json:"workflow_run,omitempty"`
+	// The job of that WorkflowRun to which the Run belongs.
+	Job string `protobuf:"bytes,15,opt,name=job,proto3" json:"job,omitempty"`
+	// The step of that job. Inside an Action, a slash and the name of the Action's own step follow.
+	Step          string `protobuf:"bytes,16,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -514,6 +520,27 @@ func (x *RunSummary) GetEndedOn() string {
 func (x *RunSummary) GetMode() string {
 	if x != nil {
 		return x.Mode
+	}
+	return ""
+}
+
+func (x *RunSummary) GetWorkflowRun() string {
+	if x != nil {
+		return x.WorkflowRun
+	}
+	return ""
+}
+
+func (x *RunSummary) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *RunSummary) GetStep() string {
+	if x != nil {
+		return x.Step
 	}
 	return ""
 }
@@ -1346,7 +1373,10 @@ type CandidateSummary struct {
 	// True if a session has a Runtime Pod to itself. It then uses all of `resources`.
 	HasSession bool `protobuf:"varint,16,opt,name=has_session,json=hasSession,proto3" json:"has_session,omitempty"`
 	// The part of a Runtime Pod's use that is kept for Runs which still wait, by resource.
-	Kept          map[string]int64 `protobuf:"bytes,17,rep,name=kept,proto3" json:"kept,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Kept map[string]int64 `protobuf:"bytes,17,rep,name=kept,proto3" json:"kept,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The jobs that keep a slot there between two steps, such as `job build of WorkflowRun/ci`. Empty for a caller who
+	// may not list items.
+	KeptForJobs   []string `protobuf:"bytes,18,rep,name=kept_for_jobs,json=keptForJobs,proto3" json:"kept_for_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1496,6 +1526,13 @@ func (x *CandidateSummary) GetHasSession() bool {
 func (x *CandidateSummary) GetKept() map[string]int64 {
 	if x != nil {
 		return x.Kept
+	}
+	return nil
+}
+
+func (x *CandidateSummary) GetKeptForJobs() []string {
+	if x != nil {
+		return x.KeptForJobs
 	}
 	return nil
 }
@@ -3192,6 +3229,7 @@ type ExplainPendingRequest struct {
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,2,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	// If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive.
+	// `WorkflowRun/name` selects the Runs of that WorkflowRun and, with a namespace, of the Workflows that it calls.
 	// With a namespace, `PodGroup/name` stands for the workload that has yet to create members of that group.
 	Workload string `protobuf:"bytes,3,opt,name=workload,proto3" json:"workload,omitempty"`
 	// How many items and workloads each cause names. Defaults to 100; at most 1000.
@@ -3360,6 +3398,8 @@ type PendingCause struct {
 	Example *ExplainResponse `protobuf:"bytes,7,opt,name=example,proto3" json:"example,omitempty"`
 	// True if the items do not fit, alone or with their group.
 	Unschedulable bool `protobuf:"varint,8,opt,name=unschedulable,proto3" json:"unschedulable,omitempty"`
+	// If the request names a WorkflowRun, the job and the step of each of `items`, such as `build (step compile)`.
+	Jobs          []string `protobuf:"bytes,9,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3448,6 +3488,13 @@ func (x *PendingCause) GetUnschedulable() bool {
 		return x.Unschedulable
 	}
 	return false
+}
+
+func (x *PendingCause) GetJobs() []string {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
 }
 
 // Something that waits although it is not Pending: a workload that lacks Pods, or a running Pod with a pending resize.
@@ -4327,7 +4374,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
 	"\tcandidate\x18\a \x01(\tR\tcandidate\x12\x18\n" +
-	"\aruntime\x18\b \x01(\tR\aruntime\"\xfa\x03\n" +
+	"\aruntime\x18\b \x01(\tR\aruntime\"\xc3\x04\n" +
 	"\n" +
 	"RunSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x18\n" +
@@ -4344,7 +4391,10 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	" \x01(\x05R\bpriority\x12\x14\n" +
 	"\x05share\x18\v \x01(\tR\x05share\x12\x19\n" +
 	"\bended_on\x18\f \x01(\tR\aendedOn\x12\x12\n" +
-	"\x04mode\x18\r \x01(\tR\x04mode\x1a;\n" +
+	"\x04mode\x18\r \x01(\tR\x04mode\x12!\n" +
+	"\fworkflow_run\x18\x0e \x01(\tR\vworkflowRun\x12\x10\n" +
+	"\x03job\x18\x0f \x01(\tR\x03job\x12\x12\n" +
+	"\x04step\x18\x10 \x01(\tR\x04step\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
@@ -4417,7 +4467,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0einclude_labels\x18\b \x01(\bR\rincludeLabels\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\xb6\x06\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\xda\x06\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -4437,7 +4487,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06closed\x18\x0f \x01(\bR\x06closed\x12\x1f\n" +
 	"\vhas_session\x18\x10 \x01(\bR\n" +
 	"hasSession\x128\n" +
-	"\x04kept\x18\x11 \x03(\v2$.berth.v1.CandidateSummary.KeptEntryR\x04kept\x1aS\n" +
+	"\x04kept\x18\x11 \x03(\v2$.berth.v1.CandidateSummary.KeptEntryR\x04kept\x12\"\n" +
+	"\rkept_for_jobs\x18\x12 \x03(\tR\vkeptForJobs\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a9\n" +
@@ -4624,7 +4675,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x05R\x05count\"\xab\x02\n" +
+	"\x05count\x18\x04 \x01(\x05R\x05count\"\xbf\x02\n" +
 	"\fPendingCause\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\areasons\x18\x02 \x03(\tR\areasons\x12\x18\n" +
@@ -4633,7 +4684,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
 	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
 	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
-	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xd4\x01\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\x12\x12\n" +
+	"\x04jobs\x18\t \x03(\tR\x04jobs\"\xd4\x01\n" +
 	"\aStalled\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +

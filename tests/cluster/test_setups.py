@@ -3,6 +3,7 @@
 Neither doctor and no alert finds fault with it.
 """
 
+import asyncio
 import re
 import subprocess
 import time
@@ -16,11 +17,14 @@ from berth_server.kube.election.lease import KRUNTIMES_LEASE
 from testkit.chart.alerts import continued, judged, scrape
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.chart.setups import FILES, PAGE
+from testkit.cluster import kruntimes
+from testkit.cluster.api import admin
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.cluster.guard import guarding
 from testkit.cluster.processes import CRDS
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
 from testkit.files import markdown
+from testkit.kruntimes.real_api import install_controller_crds, playing
 from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
@@ -32,7 +36,8 @@ NOT_OF_SPEED = 'alertname!~"BerthDecidesSlowly|BerthEventLoopStalls"'
 def installed(chart, cluster, name, folder):
     """Install the chart and, because no kubelet runs, start its server here, on loopback. It must end up healthy.
 
-    Yields a function that runs the commands of the release's alerts, and further ones, with the token of the notes.
+    Yields a function that runs the commands of the release's alerts, and further ones, with the token of the notes,
+    and the environment of those commands.
     """
     values = yaml.safe_load(FILES[name].read_text())
     rendered = chart.install(cluster.kubeconfig(), NAMESPACE, values)
@@ -58,7 +63,7 @@ def installed(chart, cluster, name, folder):
             for line in (*sorted(suggested), *more):
                 run_without_warning(line.replace("decisions", "decisions --once").split(), variables)
 
-        yield follow_the_alerts
+        yield follow_the_alerts, variables
         first = scrape_at_rest(metrics)
         assert len(run_without_warning(["berth-server", "doctor", *flags], environment()).splitlines()) <= 15
         run_without_warning(["berth", "doctor"], variables)
@@ -121,7 +126,7 @@ def test_pods(chart, bare_cluster, kubectl, name, want_nodes, tmp_path):
     (tmp_path / "hello.yaml").write_text(*markdown.blocks(page, "yaml"))
     (apply, want_created), (wait, want_met) = re.findall(r"^\$ kubectl (.+)\n(.+)$", page, re.MULTILINE)
     assert kubectl(apply) == want_created
-    with installed(chart, bare_cluster, name, tmp_path) as follow_the_alerts:
+    with installed(chart, bare_cluster, name, tmp_path) as (follow_the_alerts, _):
         if want_nodes[0]:
             kubectl(wait.replace("hello", "default"))
         if want_nodes[1]:
@@ -138,8 +143,34 @@ def test_kruntimes(chart, bare_cluster, kubectl, tmp_path):
     kubectl("wait crd --all --for condition=Established")
     kubectl("create namespace kruntimes-system")
     kubectl(f"apply -f {markdown.ROOT}/examples/cluster")
-    with installed(chart, bare_cluster, "kruntimes", tmp_path) as follow_the_alerts:
+    with installed(chart, bare_cluster, "kruntimes", tmp_path) as (follow_the_alerts, _):
         assert kubectl(f"get lease {KRUNTIMES_LEASE} -n kruntimes-system -o jsonpath={{.spec.holderIdentity}}")
         kubectl("wait run/hello --for jsonpath={.status.message}")
         assert "NoRuntimePods" in kubectl("get run/hello -o jsonpath={.status.message}")
         follow_the_alerts("berth why run/hello")
+
+
+async def test_the_page_on_workflows(chart, bare_cluster, kubectl, tmp_path):
+    """The page's commands get the page's answer, with the token of the notes, from a Runtime of one slot."""
+    page = (markdown.ROOT / "docs/tasks/workflows.md").read_text()
+    apply, why = (block.strip() for block in markdown.blocks(page, "sh"))
+    (want_at_first,) = markdown.blocks(page, "text")
+    kubectl(f"apply -f {CRDS}")
+    install_controller_crds(bare_cluster)
+    kubectl("wait crd --all --for condition=Established")
+    kubectl("create namespace kruntimes-system")
+    kubectl("create namespace data")
+
+    with installed(chart, bare_cluster, "kruntimes", tmp_path) as (_, variables):
+
+        async def until_why_says(phrase):
+            async with asyncio.timeout(60):
+                while phrase not in await asyncio.to_thread(run_without_warning, why.split(), variables):
+                    await asyncio.sleep(0.1)
+
+        async with admin(bare_cluster) as api, playing(api, "data"):
+            await kruntimes.add_pod(api, "data", "shell-1", {"runs": 1})
+            kubectl("-n data label pod shell-1 runtime=shell --overwrite")
+            kubectl(apply.removeprefix("kubectl ").replace("examples/", f"{markdown.ROOT}/examples/"))
+            await until_why_says(want_at_first.strip())
+            await until_why_says("position 1 of 1 waiting for runtime shell")

@@ -1,8 +1,9 @@
 # A small cluster to try Berth on. Nothing of it is real; `make run` serves it.
 #
 #   namespace  runtime  Runtime Pods            work
-#   data       python   python-1 ... python-8   reports, ETL, notebooks, a CI Workflow
 #   data       gpu      gpu-1 ... gpu-4         training, inference
+#   data       python   python-1 ... python-8   reports, ETL, notebooks, a CI Workflow
+#   data       runner   runner-1                two more jobs of that Workflow
 #   data       shell    shell-1, shell-2        yours, in the README and the first tutorial
 #   web        nodejs   nodejs-1 ... nodejs-6   rendering
 #   web        python   python-1, python-2      mail
@@ -408,7 +409,7 @@ metadata: {name: bob, namespace: data}
 spec: {runtime: python}
 status: {phase: Bound, boundPod: python-9, boundPodUID: data-python-9}
 ---
-# A CI Workflow. Its job build waits for a slot, and its job test waits for build.
+# A CI Workflow. Its job lint waits for a slot, and test for build. Its steps take a day, as --play creates no Runs.
 apiVersion: kruntimes.io/v1alpha1
 kind: WorkflowRun
 metadata: {name: ci, namespace: data, uid: data-ci, creationTimestamp: "2025-12-31T23:53:10Z"}
@@ -416,13 +417,49 @@ spec:
   jobs:
     build: {runs-on: python, steps: [{name: compile, run: make}]}
     test: {runs-on: python, needs: [build], steps: [{name: unit, run: make test}]}
+    soak: {runs-on: runner, steps: [{name: load, run: make soak}]}
+    lint: {runs-on: runner, steps: [{name: style, run: make lint}]}
 status:
   phase: Running
   jobs:
     build: {phase: Running, steps: [{name: compile, phase: Running, runName: ci-build-compile}]}
     test: {phase: Waiting, pre: [build], steps: [{name: unit, phase: Pending}]}
+    soak: {phase: Running, steps: [{name: load, phase: Running, runName: ci-soak-load}]}
+    lint: {phase: Running, steps: [{name: style, phase: Running, runName: ci-lint-style}]}
 ---
-# The workspace of that job. kruntimes has bound it by a hash, to a Pod that has since died.
+# The jobs soak and lint have only this Pod, with one slot.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: runner-1
+  namespace: data
+  uid: data-runner-1
+  labels: {runtime: runner}
+  annotations: {kruntimes.io/capacity.runs: "1"}
+spec: {nodeName: worker-3}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:59Z"}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: PersistentWorkspace
+metadata: {name: ci-soak, namespace: data,
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: soak},
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
+spec: {runtime: runner}
+status: {phase: Bound, boundPod: runner-1, boundPodUID: data-runner-1}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: PersistentWorkspace
+metadata: {name: ci-lint, namespace: data,
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: lint},
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
+spec: {runtime: runner}
+status: {phase: Bound, boundPod: runner-1, boundPodUID: data-runner-1}
+---
+# The workspace of the job build. kruntimes has bound it by a hash, to a Pod that has since died.
 apiVersion: kruntimes.io/v1alpha1
 kind: PersistentWorkspace
 metadata: {name: ci-build, namespace: data,
@@ -809,8 +846,26 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: ci-build-compile, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z",
   labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: build, kruntimes.io/workflow-step: compile},
+  annotations: {berth.dev/play-duration: 24h},
   ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
 spec: {runtime: python, mode: {task: {}}, workspace: {name: ci-build}}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: ci-soak-load, namespace: data, creationTimestamp: "2025-12-31T23:53:11Z",
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: soak, kruntimes.io/workflow-step: load},
+  annotations: {berth.dev/play-duration: 24h},
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
+spec: {runtime: runner, mode: {task: {}}, workspace: {name: ci-soak}}
+status: {phase: Running, attempt: 1, assignedPod: runner-1, assignedPodUID: data-runner-1}
+---
+# It waits for the slot that the job soak has.
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: ci-lint-style, namespace: data, creationTimestamp: "2025-12-31T23:53:12Z",
+  labels: {kruntimes.io/workflowrun-uid: data-ci, kruntimes.io/workflow-job: lint, kruntimes.io/workflow-step: style},
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
+spec: {runtime: runner, mode: {task: {}}, workspace: {name: ci-lint}}
 ---
 # Its workspace belongs to the runtime gpu (WorkspaceMismatch).
 apiVersion: kruntimes.io/v1alpha1

@@ -144,6 +144,7 @@ class Tile:
     may_be_overcommitted: bool = True
     state: str = ""
     """What else there is to know of an available candidate, such as that a session has it."""
+    kept_for_jobs: Sequence[str] = ()
 
     @property
     def free(self) -> int:
@@ -318,6 +319,7 @@ def _build_tile(candidate: CandidateSummary, resource: str, reserved: _ReservedA
         reserved=reported_as_used + reported_as_free,
         unavailable=_why_unavailable(candidate),
         state=state,
+        kept_for_jobs=candidate.kept_for_jobs,
         may_be_overcommitted=candidate.kind != "Run" or candidate.overcommitted,
         taints=[taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")],
     )

@@ -258,6 +258,9 @@ class RunSummary(_message.Message):
     SHARE_FIELD_NUMBER: _builtins.int
     ENDED_ON_FIELD_NUMBER: _builtins.int
     MODE_FIELD_NUMBER: _builtins.int
+    WORKFLOW_RUN_FIELD_NUMBER: _builtins.int
+    JOB_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """The runtime that the Run asks for."""
     phase: _builtins.str
@@ -276,6 +279,12 @@ class RunSummary(_message.Message):
     """For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any."""
     mode: _builtins.str
     """task, function or session. Empty if the Run has no mode that Berth knows."""
+    workflow_run: _builtins.str
+    """The name of the WorkflowRun that has created the Run, if any."""
+    job: _builtins.str
+    """The job of that WorkflowRun to which the Run belongs."""
+    step: _builtins.str
+    """The step of that job. Inside an Action, a slash and the name of the Action's own step follow."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """Its `min_resource_version` is the resourceVersion that the server has seen."""
@@ -308,10 +317,13 @@ class RunSummary(_message.Message):
         share: _builtins.str = ...,
         ended_on: _builtins.str = ...,
         mode: _builtins.str = ...,
+        workflow_run: _builtins.str = ...,
+        job: _builtins.str = ...,
+        step: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "created_at", b"created_at", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "ended_on", b"ended_on", "fault", b"fault", "key", b"key", "message", b"message", "mode", b"mode", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "ended_on", b"ended_on", "fault", b"fault", "job", b"job", "key", b"key", "message", b"message", "mode", b"mode", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share", "step", b"step", "workflow_run", b"workflow_run"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -815,6 +827,7 @@ class CandidateSummary(_message.Message):
     CLOSED_FIELD_NUMBER: _builtins.int
     HAS_SESSION_FIELD_NUMBER: _builtins.int
     KEPT_FIELD_NUMBER: _builtins.int
+    KEPT_FOR_JOBS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace of a Runtime Pod. Empty for a Node."""
     runtime: _builtins.str
@@ -859,6 +872,12 @@ class CandidateSummary(_message.Message):
     def kept(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """The part of a Runtime Pod's use that is kept for Runs which still wait, by resource."""
 
+    @_builtins.property
+    def kept_for_jobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The jobs that keep a slot there between two steps, such as `job build of WorkflowRun/ci`. Empty for a caller who
+        may not list items.
+        """
+
     def __init__(
         self,
         *,
@@ -879,10 +898,11 @@ class CandidateSummary(_message.Message):
         closed: _builtins.bool = ...,
         has_session: _builtins.bool = ...,
         kept: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        kept_for_jobs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "closed", b"closed", "has_session", b"has_session", "kept", b"kept", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "next_step", b"next_step", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "state", b"state", "taints", b"taints"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "closed", b"closed", "has_session", b"has_session", "kept", b"kept", "kept_for_jobs", b"kept_for_jobs", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "next_step", b"next_step", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "state", b"state", "taints", b"taints"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1909,6 +1929,7 @@ class ExplainPendingRequest(_message.Message):
     """An optional label selector, in the syntax of `kubectl -l`."""
     workload: _builtins.str
     """If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive.
+    `WorkflowRun/name` selects the Runs of that WorkflowRun and, with a namespace, of the Workflows that it calls.
     With a namespace, `PodGroup/name` stands for the workload that has yet to create members of that group.
     """
     max_names: _builtins.int
@@ -1982,6 +2003,7 @@ class PendingCause(_message.Message):
     WORKLOADS_FIELD_NUMBER: _builtins.int
     EXAMPLE_FIELD_NUMBER: _builtins.int
     UNSCHEDULABLE_FIELD_NUMBER: _builtins.int
+    JOBS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """The kind of the items: Run or Pod."""
     summary: _builtins.str
@@ -2008,6 +2030,10 @@ class PendingCause(_message.Message):
     def example(self) -> Global___ExplainResponse:
         """The explanation of the first of `items`."""
 
+    @_builtins.property
+    def jobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """If the request names a WorkflowRun, the job and the step of each of `items`, such as `build (step compile)`."""
+
     def __init__(
         self,
         *,
@@ -2019,10 +2045,11 @@ class PendingCause(_message.Message):
         workloads: _abc.Iterable[Global___PendingWorkload] | None = ...,
         example: Global___ExplainResponse | None = ...,
         unschedulable: _builtins.bool = ...,
+        jobs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["example", b"example"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "example", b"example", "items", b"items", "kind", b"kind", "reasons", b"reasons", "summary", b"summary", "unschedulable", b"unschedulable", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "example", b"example", "items", b"items", "jobs", b"jobs", "kind", b"kind", "reasons", b"reasons", "summary", b"summary", "unschedulable", b"unschedulable", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

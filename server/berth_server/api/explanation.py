@@ -174,6 +174,8 @@ class PendingCause(Frozen):
     example: ExplainResult
     unschedulable: bool
     """True if the items do not fit, alone or with their group."""
+    jobs: Sequence[str] = ()
+    """If the request names a WorkflowRun: the job and the step of each of `items`."""
 
 
 class Stalled(Frozen):

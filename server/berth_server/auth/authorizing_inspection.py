@@ -83,8 +83,13 @@ class AuthorizingInspection(Inspection):
 
     @override
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
+        """The names of jobs need the right to list items."""
         await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
-        return await self._inspection.list_candidates(query)
+        page = await self._inspection.list_candidates(query)
+        names_jobs = any(row.kept_for_jobs for row in page.rows)
+        if not names_jobs or await self._authorizer.allows(rights.ITEMS.within(query.namespace)):
+            return page
+        return replace(page, rows=[replace(row, kept_for_jobs=()) for row in page.rows])
 
     @override
     async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:

@@ -41,6 +41,8 @@ class Job:
     """The names of the Runs that the status shows, in order. kruntimes creates a Run before it shows it."""
     calls: str = ""
     """The name of the WorkflowRun that the job has called, or ""."""
+    needs: tuple[str, ...] = field(default=(), metadata=PSEUDONYM)
+    """The keys of the jobs that must succeed before it begins."""
 
     def position(self, step: str) -> int:
         """Return how many steps come before this one, or -1 if the job has no such step."""

@@ -89,13 +89,13 @@ def test_a_workflow_run_is_explained_by_its_runs(tmp_path, subject):
     steps = [step_of("ci", "x1", on=POD), step_of("ci", "x2", requests={"gpu": 3}), step_of("ci-deploy", "y")]
     result = Cluster(tmp_path, POD, *steps).ask("why", *subject.split(), "--exit-code")
     assert result.stdout.startswith("workflowrun/ci: 1 of 2 Runs Pending\n\nrun/x2:\n")
-    assert (result.exit_code, "workflowrun/ci-deploy" in result.stdout) == (3, True)
+    assert (result.exit_code, "Berth does not see the WorkflowRun" in result.stdout) == (3, True)
 
 
 async def test_a_workflow_run_needs_no_server_that_watches_pods():
     async with connected(await Harness(POD, step_of("ci", "x")).start()) as client:
         answer = await client.explain_pending(namespace="ns", workload="WorkflowRun/ci")
-        assert (answer.selected, answer.incomplete, answer.notes) == (1, False, [])
+        assert (answer.selected, answer.incomplete, "Pods" in str(answer.notes)) == (1, False, False)
         assert (await client.explain_pending(namespace="ns")).incomplete
 
 

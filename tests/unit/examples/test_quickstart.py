@@ -19,6 +19,7 @@ WANT_PLACED = {
     "data/infer-batch": "gpu-3",
 }
 WANT_WAITING = {
+    "data/ci-lint-style": "InsufficientCapacity",
     "data/aggregate-decade": "InsufficientCapacity",
     "data/big-task": "InsufficientCapacity",
     "data/transcode-intro": "ResourceNotAdvertised",

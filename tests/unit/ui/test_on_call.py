@@ -116,3 +116,9 @@ async def test_the_remedy_of_several_pods_is_green_too(serve, cluster):
 @pytest.mark.costly
 async def test_the_demo_shows_its_pods_before_its_runs(serve):
     assert re.search(r"Does not fit \d+ Pod", await (await serve(QUICKSTART)).text("/waiting"))
+
+
+@pytest.mark.costly
+async def test_a_step_is_listed_with_its_job(serve):
+    text = await (await serve(QUICKSTART)).text("/runs?runtime=runner")
+    assert "ci-lint-style step style of job lint of WorkflowRun/ci" in text

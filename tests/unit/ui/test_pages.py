@@ -30,7 +30,7 @@ SAYS = {
     "/?kind=Run&resource=gpu&by=topology.example.com/rack&namespace=lab": ("rack-a1 6 of 8 free",),
     "/?kind=Run&name=gpu-4&in=data": ("gpu-4 RuntimePodNotReady", "disk=ssd"),
     "/waiting?namespace=none": ("There are no Pods or Runs in namespace none.",),
-    "/waiting": ("Pods and 60 Runs Pending", "shop/ forecast 3m45s", "It would fit on worker-", "36 more"),
+    "/waiting": ("Pods and 61 Runs Pending", "shop/ forecast 3m45s", "It would fit on worker-", "36 more"),
     "/waiting?cause=gone": ("Nothing waits for this cause",),
     "/pods/shop/forecast": ("pod/forecast is Pending: it requests 32 cpu", "with requests of at most"),
     "/pods/shop/web-1": ("worker-4 chosen", "Weighted scores"),

@@ -29,7 +29,7 @@ Examples:
   berth why -A                               all that is Pending or not ready, by cause
   berth why train-7 -n team-a                a Run, Pod, group or workload with this name
   berth why deployment/web                   a workload, and its Pods that are not ready
-  berth why workflowrun/release              the Runs of a Workflow
+  berth why workflowrun/release              the jobs of a Workflow
   berth why pod web-1 web-2                  several Pods, as in kubectl
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup

@@ -14,6 +14,7 @@ from berth_server.app.demo.console import say, until_quiet
 from berth_server.config.addresses import ListenAddress
 from berth_server.kinds.run.objects import RUN
 from berth_server.objects.item import PLACED_BY, is_waiting
+from berth_server.objects.jobs import WORKFLOW_RUN
 from berth_server.placement.service import PlacementService
 
 WIDTH: Final = 100
@@ -40,7 +41,7 @@ async def welcome(
         out(line)
     for line in _describe_pending(waiting, causes):
         out(line)
-    for line in _suggest_commands(target, _first_left_to_caller(service), example=causes[0] if causes else None):
+    for line in _suggest_commands(target, _first_left_to_caller(service), causes):
         out(line)
 
 
@@ -83,7 +84,8 @@ def _first_left_to_caller(service: PlacementService) -> ExistingItem | None:
     return None if first is None else ExistingItem(first.kind, first.namespace, first.name)
 
 
-def _suggest_commands(target: str, to_score: ExistingItem | None, example: PendingCause | None) -> Iterator[str]:
+def _suggest_commands(target: str, to_score: ExistingItem | None, causes: Sequence[PendingCause]) -> Iterator[str]:
+    example = causes[0] if causes else None
     yield "Try these in another terminal, in this folder:"
     if to_score:
         yield grpcurl_call(to_score, target, "PlacementService/Score", brief=True)
@@ -97,5 +99,8 @@ def _suggest_commands(target: str, to_score: ExistingItem | None, example: Pendi
         yield f"  {berth} why -A{server_flag}"
         if example:
             yield f"  {berth} why {_arguments_of_why(example)}{server_flag}"
+        workloads = (workload for cause in causes for workload in cause.workloads)
+        if workflow := next((each for each in workloads if each.kind == WORKFLOW_RUN), None):
+            yield f"  {berth} {command('why workflowrun/{} -n {}', workflow.name, workflow.namespace)}{server_flag}"
         yield f"  {berth} top -A{server_flag}"
         yield f"  {berth} ui{server_flag}"

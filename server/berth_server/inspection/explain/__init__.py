@@ -8,6 +8,7 @@ In reading order:
 - `pending`: the entry point. It explains one item, or all pending items by cause.
 - `explainer`: evaluates one item, and builds its answer from the dry run.
 - `run_notes`: the notes about a Run's position, its claim and its pool.
+- `workflow_jobs`: what the jobs of a WorkflowRun are doing.
 - `queue_view`: an item's entry, wait and position in the queue.
 - `reason`: chooses the answer's reason and its sentence.
 - `wait_cause`: the cause of an item, in a form that items with the same problem share.

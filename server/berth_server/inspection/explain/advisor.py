@@ -27,6 +27,7 @@ from berth_server.inspection.explain.run_notes import ASSUMED_ORDER
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
+from berth_server.inspection.remedies.runs import SEE_ESTIMATE
 from berth_server.inspection.remedies.search import Remedies
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.plugins.culprits import join_first_few
@@ -94,6 +95,8 @@ class Advisor:
             has_competitors = any(remedy.steps for remedy in remedies.proven)
             if has_competitors and item.share is None and not self._knows_settings:
                 answer = replace(answer, notes=[ASSUMED_ORDER, *answer.notes])
+            if remedies.incomplete and not remedies.proven:
+                answer = replace(answer, notes=[SEE_ESTIMATE, *answer.notes])
             return _with_remedies(answer, replace(wait, cause=None), remedies)
         return answer
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.jobs import describe_job
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pauses import Pauses
@@ -48,6 +49,12 @@ def use_of(state: ClusterState, pod: Candidate) -> PodUse:
         used[resource] = max(by_runs, capacity) if has_session else by_runs + amount
         free[resource] = 0 if is_closed else unused - amount
     return PodUse(used, kept, free, is_closed, has_session)
+
+
+def jobs_with_slot_on(state: ClusterState, pod: Candidate) -> list[str]:
+    """Describe the jobs that keep a slot on the Pod between two steps."""
+    steps = [run for run in state.kept_places.nominees_on(pod) if run.job_slot and run.uid not in state.reserved]
+    return sorted(map(describe_job, steps))
 
 
 def _kept_on(state: ClusterState, pod: Candidate) -> Counter[str]:

@@ -56,10 +56,8 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     """Return what belongs to the `Kind/name`. An empty `namespace` means all, in which no references are followed."""
     title = workload.lower()
     kind, _, name = title.partition("/")
-    if not name or not is_custom(kind):
+    if not name or not is_custom(kind) or kind == "workflowrun":  # a WorkflowRun has no Pods
         return Owned(frozenset({title}), [])
-    if kind == "workflowrun":
-        return await _owned_by_workflow(state, reading, namespace, title)
     # As in kubectl, the kind may be a plural.
     spellings = {kind, kind.removesuffix("s"), kind.removesuffix("es")}
     asked_titles = {f"{spelling}/{name}" for spelling in spellings}
@@ -76,16 +74,6 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     titles = graph.with_descendants([*asked_titles, *guessed])
     left_out = _left_out_worth_a_note(graph, maybe_owned, titles, name)
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
-
-
-async def _owned_by_workflow(state: ClusterState, reading: Reading, namespace: str, title: str) -> Owned:
-    """A Run names its WorkflowRun. A job that calls another Workflow gets a WorkflowRun, which Berth does not read."""
-    similar = set()
-    async for item in reading.pause.each(list(state.items.values())):
-        if namespace in ("", item.namespace) and item.workflow.lower().startswith(f"{title}-"):
-            similar.add(plain_text(item.workflow.lower()))
-    note = f"The Runs of {join_first_few(sorted(similar))} are left out. Ask about a called Workflow by its own name."
-    return Owned(frozenset({title}), [note] if similar else [])
 
 
 class _OwnerGraph:

@@ -22,19 +22,21 @@ def workflow_of(resource: WorkflowRun, inherited_labels: Collection[str] = ()) -
         return _ENDED
 
     unfinished = ((name, job) for name, job in (status.jobs or {}).items() if job.phase not in FINAL_PHASES)
-    jobs = {f"{metadata.uid}/{name}": _job_of(job) for name, job in unfinished}
+    jobs = {f"{metadata.uid}/{name}": _job_of(job, metadata.uid) for name, job in unfinished}
     caller = next((owner for owner in metadata.owner_references or () if owner.kind == WORKFLOW_RUN), RunOwner())
     labels = {key: value for key, value in (metadata.labels or {}).items() if key in inherited_labels}
     return Workflow(jobs, caller=caller.name or "", caller_uid=caller.uid or "", labels=labels)
 
 
-def _job_of(job: JobStatus) -> Job:
+def _job_of(job: JobStatus, uid: str) -> Job:
     steps = dict(_steps_with_runs(job))
+    needs = tuple(f"{uid}/{name}" for name in job.pre or ())
     return Job(
         steps=tuple(steps),
         has_finished_step=any(step.phase == "Succeeded" for step in steps.values()),
         runs=tuple(step.run_name for step in steps.values() if step.run_name),
         calls=job.workflow_run_name,
+        needs=needs,
     )
 
 

@@ -170,8 +170,8 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
         lines = await picture(parts)
     start = next(number for number, line in enumerate(lines) if line.startswith("WAITING RUN"))
     assert lines[start + 1].startswith("data/aggregate-decade ")
-    assert lines[start + 3] == "and 16 more"
-    assert "and 23 more" in lines, "Pods"
+    assert lines[start + 3] == "and 17 more"
+    assert "and 24 more" in lines, "Pods"
 
 
 @pytest.mark.one_in(3)
@@ -304,10 +304,11 @@ async def test_the_welcome_is_one_screen_of_commands_that_parse(address):
     lines = "\n".join(printed).splitlines()
     assert len(lines) <= 24
     assert any(line.startswith("Runs placed (") and " on " in line for line in lines)
-    assert '{"item":{"run":{"namespace":"data","name":"my-task"}},"brief":true}' in lines[-7]
-    assert lines[-6] == f"    {address} berth.v1.PlacementService/Score"
+    assert '{"item":{"run":{"namespace":"data","name":"my-task"}},"brief":true}' in lines[-8]
+    assert lines[-7] == f"    {address} berth.v1.PlacementService/Score"
     commands = [shlex.split(line) for line in lines if "berth " in line and line.startswith("  ")]
-    assert [verb for _, verb, *_ in commands] == ["why", "why", "top", "ui"]
+    assert [verb for _, verb, *_ in commands] == ["why", "why", "why", "top", "ui"]
+    assert commands[2][2:5] == ["workflowrun/ci", "-n", "data"]
     for program, verb, *words in commands:
         assert shutil.which(program)
         given = main.get_command(click.Context(main), verb).make_context(verb, words).params

@@ -1,0 +1,111 @@
+"""Says what the jobs of a WorkflowRun are doing, for `berth why workflowrun/NAME`.
+
+The jobs of a called Workflow are named after the job that calls it, as in `deploy/apply`.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, WorkloadState
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.jobs import WORKFLOW_RUN, Job, Progress, job_name, progress
+from berth_server.objects.plural import counted, joined
+from berth_server.objects.related import Related
+from berth_server.objects.selectors import EVERYTHING
+from berth_server.state.cluster import ClusterState
+
+_IN_PROGRESS: Final = "in progress"
+_NEEDS_SLOT: Final = "waiting for a slot"
+_NEEDS_JOBS: Final = "waiting for other jobs"
+_NEEDS_RUN: Final = "waiting for kruntimes to create a Run"
+
+
+class WorkflowJobs:
+    """The unfinished jobs of the request's WorkflowRun, and of those that it has called. Empty for other requests."""
+
+    def __init__(self, state: ClusterState, request: ExplainPendingRequest) -> None:
+        self._state = state
+        self._request = request
+        self._jobs: dict[str, Job] = {}
+        self._paths: dict[str, str] = {}
+        """The names under which the jobs are shown, by their keys."""
+        self.titles: set[str] = set()
+        """The `kind/name`, in lower case, of each of these WorkflowRuns."""
+        kind, _, name = request.workload.lower().partition("/")
+        self._is_asked = kind == WORKFLOW_RUN.lower()
+        self._root = self._find(request.namespace, name) if self._is_asked else None
+        if self._root is not None:
+            self._add(self._root, prefix="")
+
+    def _find(self, namespace: str, name: str) -> Related | None:
+        return self._state.related.get(("Run", WORKFLOW_RUN, namespace, name))
+
+    def _add(self, workflow: Related, prefix: str) -> None:
+        title = f"{WORKFLOW_RUN}/{workflow.name}".lower()
+        if title in self.titles:
+            return  # a status that was written by hand may have a cycle
+        self.titles.add(title)
+        for key, job in workflow.value.jobs.items():
+            self._jobs[key] = job
+            self._paths[key] = prefix + job_name(key)
+            if called := self._find(workflow.namespace, job.calls):
+                self._add(called, prefix=f"{self._paths[key]}/")
+
+    def names_of(self, runs: Sequence[Item]) -> list[str]:
+        """Return a text such as `build (step compile)` for each step."""
+        steps = [run for run in runs if run.job and self._is_asked]
+        return [f"{self._paths.get(run.job, job_name(run.job))} (step {run.step})" for run in steps]
+
+    def completed(self, answer: ExplainPendingResult, runs: Sequence[Item]) -> ExplainPendingResult:
+        """Add the state of the jobs to the answer. `runs` are all that the request selects."""
+        request = self._request
+        if not self._is_asked or request.selector != EVERYTHING:
+            return answer
+        if self._root is not None:
+            return replace(answer, workload=self._summarize(self._root, runs))
+        if not runs:
+            return answer
+        reason = "Berth does not see the WorkflowRun" if request.namespace else "No namespace is named"
+        note = f"{reason}, so called Workflows and jobs without a Run are left out."
+        return replace(answer, notes=[*answer.notes, note])
+
+    def _summarize(self, root: Related, runs: Sequence[Item]) -> WorkloadState:
+        if root.value.has_ended:
+            return WorkloadState(exists=True, summary="ended or cancelled")
+        names_by_state = defaultdict(list)
+        for state, name in self._states(runs):
+            names_by_state[state].append(name)
+
+        counts = []
+        facts = []
+        for state in (_IN_PROGRESS, _NEEDS_SLOT, _NEEDS_JOBS, _NEEDS_RUN):
+            if names := names_by_state[state]:
+                counts.append(f"{counted(len(names), 'job')} {state}")
+                facts.append(f"{state[0].upper()}{state[1:]}: {joined(names)}.")
+        return WorkloadState(exists=True, summary=", ".join(counts), facts=facts)
+
+    def _states(self, runs: Sequence[Item]) -> Iterator[tuple[str, str]]:
+        """Yield the state and the name of each job. A job that has called a Workflow is shown by the jobs of that."""
+        steps = [run for run in runs if run.job in self._jobs]
+        steps.sort(key=lambda run: self._jobs[run.job].position(run.step))
+        latest = {run.job: run for run in steps}
+        stages = {key: _progress_of(job, latest.get(key)) for key, job in self._jobs.items()}
+        unfinished = {key: job for key, job in self._jobs.items() if stages[key] is not Progress.ENDED}
+        for key, job in unfinished.items():
+            name = self._paths[key]
+            if job.calls:
+                continue
+            if key in latest and is_waiting(latest[key]):
+                yield _NEEDS_SLOT, name
+            elif stages[key] is Progress.IN_PROGRESS:
+                yield _IN_PROGRESS, name
+            elif needed := [self._paths[other] for other in job.needs if other in unfinished]:
+                yield _NEEDS_JOBS, f"{name} (needs {joined(needed)})"
+            else:
+                yield _NEEDS_RUN, name
+
+
+def _progress_of(job: Job, latest: Item | None) -> Progress:
+    return progress(job, latest.step, latest.phase) if latest else progress(job)

@@ -1,0 +1,180 @@
+"""The questions about a Workflow of the played kruntimes are answered in its own words: jobs and steps."""
+
+import pytest
+
+from berth_server.api.explanation import ExplainPendingRequest
+from berth_server.api.paging import ListQuery
+from berth_server.auth import rights
+from berth_server.auth.authorizing_inspection import AuthorizingInspection
+from berth_server.inspection.explain import causes
+from berth_server.inspection.remedies import runs
+from testkit.cli import Terminal
+from testkit.fakes.rights import Granting
+from testkit.kruntimes.manifests import call, function, job, task, workflow, workflow_run
+from testkit.kruntimes.virtual import virtual_cluster
+from testkit.kruntimes.workflows import run_name
+from testkit.rpc.served_harness import connected
+
+pytestmark = pytest.mark.costly
+BUSY = task("busy", "sleep 99")
+
+
+async def berth(cluster, command):
+    async with connected(cluster.berth) as client:
+        return (await Terminal(client.target)(*command.split())).output
+
+
+async def why(cluster):
+    return await cluster.berth.inspector.explain_pending(ExplainPendingRequest("ns", workload="workflowrun/ci"))
+
+
+async def create(cluster, *manifests):
+    for manifest in manifests:
+        await cluster.kruntimes.create(manifest)
+        await cluster.run_for(1)
+
+
+@pytest.mark.parametrize(
+    ("manifests", "want_summary", "want_facts"),
+    [
+        pytest.param(
+            [workflow_run("ci", a=job(99), b=job(99), c=job(9, needs=["a", "b"]))],
+            "1 job in progress, 1 job waiting for a slot, 1 job waiting for other jobs",
+            ["Waiting for other jobs: c (needs a, b)."],
+            id="each state",
+        ),
+        pytest.param(
+            [workflow_run("ci", a=job(1), b=job(99, needs=["a"]), c=job(9, needs=["a", "b"]))],
+            "1 job in progress, 1 job waiting for other jobs",
+            ["In progress: b.", "Waiting for other jobs: c (needs b)."],
+            id="a finished job is not awaited",
+        ),
+        pytest.param(
+            [
+                BUSY,
+                workflow("inner", apply=job(9), check=job(9, needs=["apply"])),
+                workflow("outer", eu=call("inner")),
+                workflow_run("ci", deploy=call("outer"), tell=job(9, needs=["deploy"])),
+            ],
+            "1 job waiting for a slot, 2 jobs waiting for other jobs",
+            [
+                "Waiting for a slot: deploy/eu/apply.",
+                "Waiting for other jobs: deploy/eu/check (needs deploy/eu/apply), tell (needs deploy).",
+            ],
+            id="called Workflows",
+        ),
+        pytest.param(
+            [workflow_run("ci", a=job(99)), workflow_run("ci-other", b=job(9))],
+            "1 job in progress",
+            ["In progress: a."],
+            id="a similar name is no call",
+        ),
+        pytest.param([workflow_run("ci", a=job(1))], "ended or cancelled", [], id="finished"),
+    ],
+)
+async def test_why_says_what_each_job_does(manifests, want_summary, want_facts):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, *manifests)
+        await cluster.run_for(5)
+        answer = await why(cluster)
+        assert (answer.workload.summary, answer.notes) == (want_summary, [])
+        assert set(want_facts) <= set(answer.workload.facts)
+        assert answer.pending == want_summary.count("a slot")
+
+
+async def test_a_run_shows_the_end_of_its_job_before_the_workflow_does():
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, workflow_run("ci", a=job(99), b=job(9, needs=["a"])))
+        await cluster.berth.set_status("Run", run_name("ci", "a", "s0"), phase="Succeeded")
+        cluster.berth.pump()
+        assert (await why(cluster)).workload.facts == ["Waiting for kruntimes to create a Run: b."]
+
+
+async def test_first_and_later_steps_have_two_causes_which_are_each_given_once():
+    async with virtual_cluster(pods=2, slots=1) as cluster:
+        await create(cluster, workflow_run("ci", **{name: job(3, 3) for name in "abcde"}))
+        await create(cluster, BUSY, task("busy-too", "sleep 99"))  # they take the slots between two steps
+        await cluster.run_for(5)
+        said = await berth(cluster, "why workflowrun/ci")
+        first, later = (await why(cluster)).causes
+
+    assert [name[1:] for name in (*first.jobs, *later.jobs)] == [" (step s0)"] * 3 + [" (step s1)"] * 2
+    assert said.startswith("workflowrun/ci: 5 jobs waiting for a slot\n")
+    assert f"insufficient slots\n  {', '.join(first.jobs)}\n" in said
+    assert f"on the Runtime Pod of its workspace\n  {', '.join(later.jobs)}\n" in said
+    assert said.count("of 5 waiting for runtime py") == 2
+
+
+@pytest.mark.parametrize(
+    ("command", "want"),
+    [
+        pytest.param("why run/{}", "It is step s0 of job build of WorkflowRun/ci.", id="why"),
+        pytest.param("describe run/{}", "WorkflowRun: ci Job: build Step: s0", id="describe"),
+        pytest.param("why -A", "ns: workflowrun/ci (1 Run)", id="overview"),
+    ],
+)
+async def test_a_run_is_shown_with_its_workflow(command, want):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, BUSY, workflow_run("ci", build=job(9)))
+        assert want in " ".join((await berth(cluster, command.format(run_name("ci", "build", "s0")))).split())
+        assert "orkflow" not in await berth(cluster, "describe run/busy")
+
+
+async def keep_a_slot(cluster):
+    await cluster.kruntimes.create(workflow_run("ci", build=job(2, 2)))
+    await cluster.run_for(2)
+    await cluster.kruntimes.create(function("other"))
+    await cluster.settle()
+
+
+@pytest.mark.parametrize(
+    ("command", "want"),
+    [
+        ("describe runtime/py", "Kept slots: on p1 for job build of WorkflowRun/ci"),
+        ("describe candidate/p1", "Kept slot: for job build of WorkflowRun/ci"),
+        ("why -A", "a job keeps the free slot between two steps"),
+        ("get pending", "InsufficientCapacity"),
+        ("why workflowrun/ci", "In progress: build."),
+    ],
+)
+async def test_the_views_show_a_kept_slot(command, want):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await keep_a_slot(cluster)
+        assert want in " ".join((await berth(cluster, command)).split())
+
+
+@pytest.mark.parametrize(("granted", "want_names"), [([], 0), ([rights.ITEMS], 1)], ids=["without", "with"])
+async def test_the_job_of_a_kept_slot_needs_the_right_to_list_items(granted, want_names):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await keep_a_slot(cluster)
+        inspection = AuthorizingInspection(cluster.berth.inspector, Granting(rights.CANDIDATES, *granted))
+        (pod,) = (await inspection.list_candidates(ListQuery(kind="Run"))).rows
+        assert (pod.kept, len(pod.kept_for_jobs)) == ({"runs": 1}, want_names)
+
+
+async def test_first_steps_share_one_evaluation(monkeypatch):
+    evaluated = []
+    evaluate = causes.cause_of_rejection
+    monkeypatch.setattr(causes, "cause_of_rejection", lambda *a, **k: evaluated.append(a) or evaluate(*a, **k))
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, BUSY, workflow_run("ci", **{name: job(9) for name in "abcde"}))
+        assert (await why(cluster)).pending == 5
+    assert len(evaluated) == 2  # their class, and the example
+
+
+@pytest.mark.parametrize(
+    ("ahead", "behind", "want_phrases"),
+    [
+        pytest.param(0, 2, ["1 more Runtime Pod like", "would start all 3 waiting Runs"], id="few"),
+        pytest.param(0, 9, ["1 more Runtime Pod like", runs.SEE_ESTIMATE], id="many behind"),
+        pytest.param(9, 0, ["reached its limit", runs.SEE_ESTIMATE], id="many ahead"),
+    ],
+)
+async def test_a_long_backlog_of_jobs_is_not_simulated(monkeypatch, ahead, behind, want_phrases):
+    monkeypatch.setattr(runs, "_MAX_BATCHES", 5)
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, BUSY, *(workflow_run(f"ahead-{number}", j=job(9)) for number in range(ahead)))
+        await create(cluster, workflow_run("ci", build=job(9)))
+        await create(cluster, *(workflow_run(f"behind-{number}", j=job(9)) for number in range(behind)))
+        said = await berth(cluster, "why workflowrun/ci")
+    assert [phrase for phrase in want_phrases if phrase not in said] == [], said
