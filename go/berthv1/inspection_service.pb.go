@@ -3631,7 +3631,9 @@ type ExplainPendingResponse struct {
 	// request, only the restarts of the last hour count. They do not affect `verdict`.
 	RestartedCauses []*PendingCause `protobuf:"bytes,35,rep,name=restarted_causes,json=restartedCauses,proto3" json:"restarted_causes,omitempty"`
 	// The number of those Pods, including those of the causes that are left out.
-	Restarted     int32 `protobuf:"varint,36,opt,name=restarted,proto3" json:"restarted,omitempty"`
+	Restarted int32 `protobuf:"varint,36,opt,name=restarted,proto3" json:"restarted,omitempty"`
+	// What the jobs of the WorkflowRun in the request's `workload` are doing. Unset if Berth does not see it.
+	Workflow      *WorkloadState `protobuf:"bytes,37,opt,name=workflow,proto3" json:"workflow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3762,6 +3764,13 @@ func (x *ExplainPendingResponse) GetRestarted() int32 {
 		return x.Restarted
 	}
 	return 0
+}
+
+func (x *ExplainPendingResponse) GetWorkflow() *WorkloadState {
+	if x != nil {
+		return x.Workflow
+	}
+	return nil
 }
 
 // What a workload's own spec and status say.
@@ -4693,7 +4702,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05cause\x18\x04 \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12\x18\n" +
 	"\amissing\x18\x05 \x01(\x05R\amissing\x12\x16\n" +
 	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\x12*\n" +
-	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xb8\x04\n" +
+	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xed\x04\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
@@ -4710,7 +4719,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\aunready\x18! \x01(\x05R\aunready\x123\n" +
 	"\bworkload\x18\" \x01(\v2\x17.berth.v1.WorkloadStateR\bworkload\x12A\n" +
 	"\x10restarted_causes\x18# \x03(\v2\x16.berth.v1.PendingCauseR\x0frestartedCauses\x12\x1c\n" +
-	"\trestarted\x18$ \x01(\x05R\trestarted\"W\n" +
+	"\trestarted\x18$ \x01(\x05R\trestarted\x123\n" +
+	"\bworkflow\x18% \x01(\v2\x17.berth.v1.WorkloadStateR\bworkflow\"W\n" +
 	"\rWorkloadState\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x12\x14\n" +
@@ -4916,124 +4926,125 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*DumpResponse)(nil),              // 81: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	60, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	61, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	47, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	62, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
-	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	60, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	61, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	48, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	62, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
-	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	60, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
-	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	63, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	62, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
-	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	61, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	49, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	50, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
-	51, // 18: berth.v1.CandidateSummary.kept:type_name -> berth.v1.CandidateSummary.KeptEntry
-	14, // 19: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	52, // 20: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
-	53, // 21: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
-	19, // 22: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
-	20, // 23: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
-	18, // 24: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
-	54, // 25: berth.v1.RuntimeSummary.free:type_name -> berth.v1.RuntimeSummary.FreeEntry
-	63, // 26: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
-	55, // 27: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
-	56, // 28: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
-	57, // 29: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
-	63, // 30: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
-	17, // 31: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
-	64, // 32: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	60, // 33: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 34: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	62, // 35: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	63, // 36: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	62, // 37: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	25, // 38: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	65, // 39: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	66, // 40: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	25, // 41: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	61, // 42: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	67, // 43: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	68, // 44: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	29, // 45: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	69, // 46: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	62, // 47: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	62, // 48: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	28, // 49: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	30, // 50: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	40, // 51: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	33, // 52: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	70, // 53: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	71, // 54: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	72, // 55: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	32, // 56: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
-	2,  // 57: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	63, // 58: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	61, // 59: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	73, // 60: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	66, // 61: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	60, // 62: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	35, // 63: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	31, // 64: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	71, // 65: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	32, // 66: berth.v1.Stalled.reports:type_name -> berth.v1.Report
-	36, // 67: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	70, // 68: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	37, // 69: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	36, // 70: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
-	39, // 71: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	36, // 72: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
-	62, // 73: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	62, // 74: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	58, // 75: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	42, // 76: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	63, // 77: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	44, // 78: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	43, // 79: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	59, // 80: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	62, // 81: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	46, // 82: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 83: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	13, // 84: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 85: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 86: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 87: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 88: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 89: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
-	22, // 90: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	24, // 91: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	27, // 92: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	34, // 93: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	74, // 94: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	75, // 95: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	41, // 96: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	76, // 97: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	77, // 98: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 99: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 100: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 101: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 102: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	21, // 103: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
-	23, // 104: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	26, // 105: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	31, // 106: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	38, // 107: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	78, // 108: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	79, // 109: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	45, // 110: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	80, // 111: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	81, // 112: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	99, // [99:113] is the sub-list for method output_type
-	85, // [85:99] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	60,  // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	61,  // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	47,  // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	62,  // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	4,   // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
+	60,  // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	61,  // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	48,  // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	62,  // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	7,   // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
+	60,  // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	0,   // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
+	63,  // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	62,  // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	10,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
+	61,  // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	49,  // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	50,  // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	51,  // 18: berth.v1.CandidateSummary.kept:type_name -> berth.v1.CandidateSummary.KeptEntry
+	14,  // 19: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
+	52,  // 20: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
+	53,  // 21: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
+	19,  // 22: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
+	20,  // 23: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
+	18,  // 24: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
+	54,  // 25: berth.v1.RuntimeSummary.free:type_name -> berth.v1.RuntimeSummary.FreeEntry
+	63,  // 26: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
+	55,  // 27: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
+	56,  // 28: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
+	57,  // 29: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
+	63,  // 30: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
+	17,  // 31: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
+	64,  // 32: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	60,  // 33: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,   // 34: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	62,  // 35: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	63,  // 36: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	62,  // 37: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	25,  // 38: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	65,  // 39: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	66,  // 40: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	25,  // 41: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	61,  // 42: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	67,  // 43: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	68,  // 44: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	29,  // 45: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	69,  // 46: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	62,  // 47: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	62,  // 48: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	28,  // 49: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	30,  // 50: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	40,  // 51: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	33,  // 52: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	70,  // 53: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	71,  // 54: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	72,  // 55: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	32,  // 56: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,   // 57: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	63,  // 58: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	61,  // 59: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	73,  // 60: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	66,  // 61: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	60,  // 62: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	35,  // 63: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	31,  // 64: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	71,  // 65: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	32,  // 66: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	36,  // 67: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	70,  // 68: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	37,  // 69: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	36,  // 70: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	39,  // 71: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	36,  // 72: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	39,  // 73: berth.v1.ExplainPendingResponse.workflow:type_name -> berth.v1.WorkloadState
+	62,  // 74: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	62,  // 75: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	58,  // 76: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	42,  // 77: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	63,  // 78: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	44,  // 79: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	43,  // 80: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	59,  // 81: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	62,  // 82: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	46,  // 83: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13,  // 84: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	13,  // 85: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,   // 86: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,   // 87: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,   // 88: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12,  // 89: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16,  // 90: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
+	22,  // 91: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	24,  // 92: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	27,  // 93: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	34,  // 94: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	74,  // 95: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	75,  // 96: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	41,  // 97: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	76,  // 98: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	77,  // 99: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,   // 100: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,   // 101: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11,  // 102: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15,  // 103: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	21,  // 104: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
+	23,  // 105: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	26,  // 106: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	31,  // 107: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	38,  // 108: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	78,  // 109: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	79,  // 110: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	45,  // 111: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	80,  // 112: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	81,  // 113: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	100, // [100:114] is the sub-list for method output_type
+	86,  // [86:100] is the sub-list for method input_type
+	86,  // [86:86] is the sub-list for extension type_name
+	86,  // [86:86] is the sub-list for extension extendee
+	0,   // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }

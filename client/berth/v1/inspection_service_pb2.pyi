@@ -2127,6 +2127,7 @@ class ExplainPendingResponse(_message.Message):
     WORKLOAD_FIELD_NUMBER: _builtins.int
     RESTARTED_CAUSES_FIELD_NUMBER: _builtins.int
     RESTARTED_FIELD_NUMBER: _builtins.int
+    WORKFLOW_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
@@ -2177,6 +2178,10 @@ class ExplainPendingResponse(_message.Message):
         request, only the restarts of the last hour count. They do not affect `verdict`.
         """
 
+    @_builtins.property
+    def workflow(self) -> Global___WorkloadState:
+        """What the jobs of the WorkflowRun in the request's `workload` are doing. Unset if Berth does not see it."""
+
     def __init__(
         self,
         *,
@@ -2194,10 +2199,11 @@ class ExplainPendingResponse(_message.Message):
         workload: Global___WorkloadState | None = ...,
         restarted_causes: _abc.Iterable[Global___PendingCause] | None = ...,
         restarted: _builtins.int = ...,
+        workflow: Global___WorkloadState | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict", "workflow", b"workflow", "workload", b"workload"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "restarted", b"restarted", "restarted_causes", b"restarted_causes", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "unready", b"unready", "unready_causes", b"unready_causes", "verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "restarted", b"restarted", "restarted_causes", b"restarted_causes", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "unready", b"unready", "unready_causes", b"unready_causes", "verdict", b"verdict", "workflow", b"workflow", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

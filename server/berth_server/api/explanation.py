@@ -236,3 +236,4 @@ class ExplainPendingResult(Frozen):
     """The causes of the Pods that are ready, but whose containers have restarted."""
     restarted: int = 0
     """The number of such Pods."""
+    workflow: WorkloadState | None = None

@@ -42,6 +42,7 @@ REQUESTS = {
     "ExplainPending": [{"namespace": "a"}],
     "Simulate": [{"steps": [ASKED]}],
     "PreviewPreemption": [ASKED],
+    "ListCandidates": [{"namespace": TEXT}],
     "ListRuntimes": [{"namespace": TEXT}],
     "Drive": [{"calls": [{verb: ASKED}]} for verb in ("filter", "score", "plan")],
 }
@@ -124,6 +125,10 @@ def fill_every_result(service):
     async def list_runtimes(query):
         return results.Page([filled(runtimes.RuntimeSummary, {} if query.include_backlog else {"backlog": None})])
 
+    async def list_candidates(_query):
+        return results.Page([filled(results.CandidateSummary, {})])
+
+    service.list_candidates = list_candidates
     service.filter = answer_with(results.FilterResult)
     service.score = answer_with(results.ScoreResult)
     service.plan = answer_with(results.PlanResult)

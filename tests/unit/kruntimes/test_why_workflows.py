@@ -7,7 +7,7 @@ from berth_server.api.paging import ListQuery
 from berth_server.auth import rights
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.inspection.explain import causes
-from berth_server.inspection.remedies import runs
+from berth_server.inspection.remedies import backlog, runs
 from testkit.cli import Terminal
 from testkit.fakes.rights import Granting
 from testkit.kruntimes.manifests import call, function, job, task, workflow, workflow_run
@@ -77,8 +77,8 @@ async def test_why_says_what_each_job_does(manifests, want_summary, want_facts):
         await create(cluster, *manifests)
         await cluster.run_for(5)
         answer = await why(cluster)
-        assert (answer.workload.summary, answer.notes) == (want_summary, [])
-        assert set(want_facts) <= set(answer.workload.facts)
+        assert (answer.workflow.summary, answer.notes) == (want_summary, [])
+        assert set(want_facts) <= set(answer.workflow.facts)
         assert answer.pending == want_summary.count("a slot")
 
 
@@ -87,7 +87,7 @@ async def test_a_run_shows_the_end_of_its_job_before_the_workflow_does():
         await create(cluster, workflow_run("ci", a=job(99), b=job(9, needs=["a"])))
         await cluster.berth.set_status("Run", run_name("ci", "a", "s0"), phase="Succeeded")
         cluster.berth.pump()
-        assert (await why(cluster)).workload.facts == ["Waiting for kruntimes to create a Run: b."]
+        assert (await why(cluster)).workflow.facts == ["Waiting for kruntimes to create a Run: b."]
 
 
 async def test_first_and_later_steps_have_two_causes_which_are_each_given_once():
@@ -171,10 +171,17 @@ async def test_first_steps_share_one_evaluation(monkeypatch):
     ],
 )
 async def test_a_long_backlog_of_jobs_is_not_simulated(monkeypatch, ahead, behind, want_phrases):
-    monkeypatch.setattr(runs, "_MAX_BATCHES", 5)
+    monkeypatch.setattr(backlog, "_MAX_JOBS", 5)
     async with virtual_cluster(pods=1, slots=1) as cluster:
         await create(cluster, BUSY, *(workflow_run(f"ahead-{number}", j=job(9)) for number in range(ahead)))
         await create(cluster, workflow_run("ci", build=job(9)))
         await create(cluster, *(workflow_run(f"behind-{number}", j=job(9)) for number in range(behind)))
         said = await berth(cluster, "why workflowrun/ci")
     assert [phrase for phrase in want_phrases if phrase not in said] == [], said
+
+
+async def test_that_limit_spares_other_runs(monkeypatch):
+    monkeypatch.setattr(backlog, "_MAX_JOBS", 1)
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, BUSY, task("a", "sleep 9"), function("b"), workflow_run("ci", build=job(9)))
+        assert "3 more Runtime Pods like" in await berth(cluster, "why workflowrun/ci")

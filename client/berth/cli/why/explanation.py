@@ -146,7 +146,7 @@ def _knows_workload(answer: ExplainPendingResponse) -> bool:
     """Whether the server has found any sign of the workload that was asked about."""
     has_pods = answer.selected > 0
     is_short_of_pods = bool(answer.stalled)  # the server has found a workload that has yet to create Pods
-    return has_pods or is_short_of_pods or answer.workload.exists
+    return has_pods or is_short_of_pods or answer.workload.exists or answer.workflow.exists
 
 
 async def preview_for_cause(

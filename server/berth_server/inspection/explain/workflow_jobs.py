@@ -60,14 +60,12 @@ class WorkflowJobs:
 
     def completed(self, answer: ExplainPendingResult, runs: Sequence[Item]) -> ExplainPendingResult:
         """Add the state of the jobs to the answer. `runs` are all that the request selects."""
-        request = self._request
-        if not self._is_asked or request.selector != EVERYTHING:
+        has_found_nothing = self._root is None and not runs
+        if not self._is_asked or has_found_nothing or self._request.selector != EVERYTHING:
             return answer
         if self._root is not None:
-            return replace(answer, workload=self._summarize(self._root, runs))
-        if not runs:
-            return answer
-        reason = "Berth does not see the WorkflowRun" if request.namespace else "No namespace is named"
+            return replace(answer, workflow=self._summarize(self._root, runs))
+        reason = "Berth does not see the WorkflowRun" if self._request.namespace else "No namespace is named"
         note = f"{reason}, so called Workflows and jobs without a Run are left out."
         return replace(answer, notes=[*answer.notes, note])
 
