@@ -8,6 +8,7 @@ import pytest
 from berth.ui.pages import decisions
 from berth.ui.pages.what_if import link
 from berth.v1 import history_pb2
+from testkit.builders import run, runtime_pod
 from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
 
@@ -122,3 +123,17 @@ async def test_the_demo_shows_its_pods_before_its_runs(serve):
 async def test_a_step_is_listed_with_its_job(serve):
     text = await (await serve(QUICKSTART)).text("/runs?runtime=runner")
     assert "ci-lint-style step style of job lint of WorkflowRun/ci" in text
+
+
+async def test_the_map_names_the_job_that_keeps_a_slot(serve, cluster):
+    pod = runtime_pod()
+    steps = [{"name": "compile", "phase": "Succeeded", "runName": "first"}, {"name": "test", "phase": "Pending"}]
+    workflow = {"kind": "WorkflowRun", "metadata": {"namespace": "ns", "name": "ci", "uid": "u"}}
+    workflow["status"] = {"phase": "Running", "jobs": {"build": {"phase": "Running", "steps": steps}}}
+    labels = {"workflowrun-uid": "u", "workflow-job": "build", "workflow-step": "compile"}
+    step = run("first", on=pod, labels={f"kruntimes.io/{key}": value for key, value in labels.items()})
+    step["metadata"]["ownerReferences"] = [{"kind": "WorkflowRun", "name": "ci", "uid": "u", "controller": True}]
+    step["status"]["phase"] = "Succeeded"
+    of_kruntimes = ({"apiVersion": "kruntimes.io/v1alpha1"} | each for each in (workflow, step))
+    site = await serve(cluster({"apiVersion": "v1"} | pod, *of_kruntimes))
+    assert 'title="reserved for job build of WorkflowRun/ci"' in await site.html("/?kind=Run")
