@@ -70,10 +70,10 @@ class Chart:
         command += [f"--api-versions={api}" for api in (*apis, *(["monitoring.coreos.com/v1"] if operator else []))]
         return Rendered(self.run(command, json.dumps(values or {})))
 
-    def install(self, kubeconfig: Path, namespace: str, values=None, flags=()) -> Rendered:
+    def install(self, kubeconfig: Path, namespace: str, values=None, flags=(), folder=CHART) -> Rendered:
         """Install or upgrade the release `berth`, and return its objects and hooks. Raises RefusedError."""
         where = ["berth", "--namespace", namespace, "--kubeconfig", str(kubeconfig)]
-        command = ["upgrade", "--install", *where, str(CHART), "--create-namespace", "--values", "-", *flags]
+        command = ["upgrade", "--install", *where, str(folder), "--create-namespace", "--values", "-", *flags]
         self.run(command, json.dumps(values or {}))
         return Rendered("\n".join(self.run(["get", part, *where]) for part in ("manifest", "hooks")))
 

@@ -57,7 +57,9 @@ class Replica(Process):
 
 
 @contextmanager
-def guarding(cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = "off") -> Iterator[list[Replica]]:
+def guarding(
+    cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = "off", command: str = COMMAND
+) -> Iterator[list[Replica]]:
     """Yield the replicas of an installed release once they are ready.
 
     `metrics` is the address of the first replica's metrics.
@@ -66,7 +68,7 @@ def guarding(cluster: Cluster, rendered: Rendered, folder: Path, metrics: str = 
     with ExitStack() as stack:
         replicas = []
         for name in (f"{NAME}-0", f"{NAME}-1"):
-            replica = Replica(cluster, name, template, folder, "off" if replicas else metrics)
+            replica = Replica(cluster, name, template, folder, "off" if replicas else metrics, command)
             replica.start()
             stack.callback(replica.kill)
             replicas.append(replica)

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from math import inf
@@ -18,6 +18,8 @@ from berth_server.app.doctor import examine
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.kube.client.connection import MERGE_PATCH
+from berth_server.kube.election.lease import LEASES
+from testkit import release
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.chart.rendering import CHART
 from testkit.cluster import runtime
@@ -53,6 +55,7 @@ class Stage:
     replicas: list[Replica]
     terminal: Terminal
     rng: Random
+    stack: ExitStack
     numbers: count = field(default_factory=count)
 
     async def until(self, condition, *, runs=LOAD, seconds=(2, 6)):
@@ -85,6 +88,30 @@ class Stage:
             if not sessions:
                 await kruntimes.create(session(f"session-{number}", runtime=runtime.NAME, lease_seconds=8))
             await asyncio.sleep(1)
+
+    async def replace_processes(self, command, folder):
+        """Replace the server, and then each replica of the guard, as the Deployment and the StatefulSet would."""
+        successor = server_of(command, self.cluster, folder)
+        successor.start()
+        self.stack.callback(successor.kill)
+        await terminate(self.server)
+        self.server = successor
+
+        deployed = await self.pool.api.send("GET", f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/{NAME}")
+        for number in (1, 0):
+            await terminate(self.replicas[number])
+            replica = Replica(self.cluster, f"{NAME}-{number}", deployed["spec"]["template"], folder, command=command)
+            replica.start()
+            self.stack.callback(replica.kill)
+            self.replicas[number] = replica
+            await asyncio.to_thread(replica.join_service)
+            await self.until_reached(replica)
+
+    async def until_reached(self, replica):
+        probe = {"metadata": {"name": "probe", "labels": {"berth.dev/probe": replica.name}}}
+        with suppress(ThrottledError):
+            while await self.pool.api.send("POST", LEASES.path(DATA) + "?dryRun=All", probe):
+                await self.pool.step()
 
     async def fill_for_good(self):
         for number in range(PODS):
@@ -120,32 +147,50 @@ class Stage:
         return {pod["metadata"]["name"] for pod in pods if "berth.dev/leaving" in pod["metadata"]["annotations"]}
 
 
+async def terminate(process):
+    os.kill(process.pid, signal.SIGTERM)
+    await asyncio.to_thread(process.wait, 60)
+    process.kill()
+
+
 @pytest.fixture
 def longest_wait():
     return ""
 
 
 @pytest.fixture
-async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
+def first_commit():
+    """The release that is installed at first, or "" for this checkout."""
+    return ""
+
+
+def server_of(command, cluster, folder):
+    source = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
+    ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
+    return Process([command, "serve", *source, *ports, *PATIENT_LEASE], folder / "server.log")
+
+
+@pytest.fixture
+async def stage(chart, new_cluster, tmp_path, seed, longest_wait, first_commit):
+    command = release.server_command(tmp_path / "old", first_commit) if first_commit else COMMAND
+    folder = tmp_path / "old/charts/berth" if first_commit else CHART
     cluster = new_cluster()
     install_controller_crds(cluster)
     cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": DATA}})
     cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "worker-1"}})
     cluster.call("POST", runtime.RUNTIME.rpartition("/")[0], runtime.manifest(image="v1", replicas=PODS))
-    chart.install(cluster.kubeconfig(), NAMESPACE, {"guard": {"enabled": False}})  # a revision to roll back to
-    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, {"guard": {"timeout": longest_wait}})
+    for guard in ({"enabled": False}, {"timeout": longest_wait}):  # the first is a revision to roll back to
+        rendered = chart.install(cluster.kubeconfig(), NAMESPACE, {"guard": guard}, folder=folder)
     write_server_files(rendered, tmp_path)
-    source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
-    ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
-    server = Process([COMMAND, "serve", *source, *ports, *PATIENT_LEASE], tmp_path / "server.log")
+    server = server_of(command, cluster, tmp_path)
 
     with ExitStack() as stack:
         server.start()
         stack.callback(server.kill)
-        replicas = stack.enter_context(guarding(cluster, rendered, tmp_path))
+        replicas = stack.enter_context(guarding(cluster, rendered, tmp_path, command=command))
         stack.enter_context(controlling(cluster, "deployment", "replicaset", "garbage-collector", flags=OWN_ACCOUNTS))
         async with admin(cluster) as api, runtime.watched_pool(api) as pool:
-            made = Stage(cluster, pool, server, replicas, Terminal(cluster, tmp_path), Random(seed))
+            made = Stage(cluster, pool, server, replicas, Terminal(cluster, tmp_path), Random(seed), stack)
             pool.kubelets.node = "worker-1"
             await made.until(lambda: len(pool.ready) == PODS, runs=0)
             pool.kubelets.node = "worker-2"
@@ -201,9 +246,7 @@ async def upgrade_the_nodes(stage):
         draining = asyncio.create_task(stage.terminal.output(DRAIN.replace("worker-1", f"worker-{number}")))
         await asyncio.sleep(stage.rng.uniform(0, 5))
         for process in (stage.server, replica):
-            os.kill(process.pid, signal.SIGTERM)
-            await asyncio.to_thread(process.wait, 60)
-            process.kill()
+            await terminate(process)
             process.start()
         await draining
 
@@ -225,6 +268,38 @@ async def test_no_task_session_or_workflow_fails_or_hangs(stage, disrupt):
     phases = kruntimes.phases() | kruntimes.phases("WorkflowRun")
     ends = {(name.partition("-")[0], phase) for name, phase in phases.items()}
     assert ends == {("task", "Succeeded"), ("ci", "Succeeded"), ("session", "Timeout")}  # a session ends by its lease
+    assert not kruntimes.journal.missed_files
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("first_commit", ["2be7dc8d"], ids=["0.12.0"])
+async def test_an_upgrade_and_a_rollback_during_a_drain_fail_no_job(stage, tmp_path):
+    """Helm changes the roles at once, so the replicas that still run lose the right to list one kind."""
+    kruntimes = stage.pool.kruntimes
+    kruntimes.workflows.gap = 3  # a Pod looks idle for most of a job
+    changes = [
+        (f"helm upgrade berth {CHART} -n {NAMESPACE}", COMMAND),
+        (f"helm rollback berth -n {NAMESPACE}", str(tmp_path / "old/berth-server")),
+    ]
+    for number, (helm, command) in enumerate(changes, start=1):
+        jobs = {name: job(*[1] * 15, runtime=runtime.NAME) for name in "abc"}
+        await kruntimes.create(workflow_run(f"ci-{number}", **jobs))
+        await stage.until(lambda: stage.pool.running, runs=0)
+        old_pods = set(stage.pool.pods)
+        stage.pool.kubelets.node = f"worker-{number + 1}"
+        stage.cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": stage.pool.kubelets.node}})
+        draining = asyncio.create_task(stage.terminal.output(DRAIN.replace("worker-1", f"worker-{number}")))
+        while not await stage.marked():
+            await stage.pool.step()
+
+        await stage.terminal.output(helm)
+        await stage.replace_processes(command, tmp_path)
+        await stage.until(draining.done, runs=0)
+        draining.result()
+        await stage.until(lambda: not kruntimes.unfinished("WorkflowRun") and len(stage.pool.ready) == PODS, runs=0)
+        assert kruntimes.phases("WorkflowRun")[f"ci-{number}"] == "Succeeded"
+        assert old_pods <= stage.pool.removed
     assert not kruntimes.journal.missed_files
 
 
@@ -323,8 +398,18 @@ async def test_no_busy_pod_passes_when_200_are_evicted_at_once(stage):
         await api.create(task(name, "sleep 1", runtime="many") | {"metadata": metadata})
         await api.patch("Run", "default", name, {"status": {"phase": "Running", "assignedPod": name}})
 
-    outcomes = await asyncio.gather(*(stage.evict(name, "default") for name in names), return_exceptions=True)
-    assert Counter(map(type, outcomes)) == {ThrottledError: len(names)}, {str(each)[:80] for each in outcomes}
+    # Berth's own client gives up a connection after five seconds, and 200 handshakes on a busy machine take longer.
+    connector = aiohttp.TCPConnector(limit=0, ssl=False)
+    headers = {"Authorization": f"Bearer {stage.cluster.tokens['admin']}"}
+    patience = aiohttp.ClientTimeout(total=None)
+    async with aiohttp.ClientSession(stage.cluster.url, connector=connector, headers=headers, timeout=patience) as http:
+
+        async def evict(name):
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+            answer = await http.post(path_of("Pod", "default", name) + "/eviction", json=eviction)
+            return answer.status, "still has 1 Run" in await answer.text()
+
+        assert Counter(await asyncio.gather(*map(evict, names))) == {(429, True): len(names)}
 
 
 @pytest.mark.parametrize("longest_wait", ["3s"])
@@ -366,6 +451,7 @@ async def state_in_doctor(stage, lease_namespace=NAMESPACE):
     user = "server" if lease_namespace == NAMESPACE else "admin"
     settings = Settings(kubeconfig=str(stage.cluster.kubeconfig(user)), lease_namespace=lease_namespace)
     (finding,) = [finding async for finding in examine(settings, Config()) if finding.check == "guard"]
+    assert ("which right it lacks" in finding.remedy) == ("gets no answer" in finding.says)
     return finding.state.value
 
 

@@ -6,6 +6,7 @@ from berth_server.app.doctor import examine
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from testkit import release
+from testkit.chart.installed import NAMESPACE, server_kubeconfig
 from testkit.chart.rendering import CHART, RefusedError
 from testkit.cluster.admission import CONFIGURATIONS
 from testkit.cluster.terminal import Terminal
@@ -34,6 +35,16 @@ def test_the_last_release_upgrades_and_rolls_back(new_cluster, chart, tmp_path, 
 
     chart.run(["rollback", "berth", *where])
     assert webhooks_of(cluster) == before
+
+
+async def test_doctor_names_the_right_that_the_roles_of_0_12_0_lack(new_cluster, chart, tmp_path):
+    cluster = new_cluster()
+    release.export(tmp_path, "charts/berth", commit="2be7dc8d")
+    chart.install(cluster.kubeconfig(), NAMESPACE, folder=tmp_path / "charts/berth")
+    settings = Settings(kubeconfig=server_kubeconfig(cluster, tmp_path), lease_namespace=NAMESPACE)
+    findings = [each async for each in examine(settings, Config()) if each.check == "rights"]
+    lacking = [(each.state.value, each.says.partition(" of ")[0]) for each in findings if each.state.value != "ok"]
+    assert lacking == [("warning", "may not list workflowruns"), ("warning", "may not watch workflowruns")]
 
 
 def test_an_installer_without_rights_on_webhooks_is_told_what_to_set(new_cluster, chart):
