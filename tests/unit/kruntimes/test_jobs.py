@@ -170,6 +170,36 @@ async def test_a_step_that_is_never_bound_keeps_an_idle_slot_for_only_a_minute()
         assert started(cluster) == [S0, "other"]
 
 
+async def be_unready(cluster):
+    await cluster.berth.set_ready("p1", "False")
+    await cluster.run_for(65)
+    await cluster.berth.set_ready("p1", "True")
+
+
+async def run_an_urgent_job(cluster):
+    cluster.kruntimes.workflows.gap = 20  # so the minute ends between two of its steps
+    await cluster.kruntimes.create(labelled(workflow_run("hotfix", j=job(1, 1, 1, 1, 1, 1)), URGENT))
+
+
+async def wait_with_an_urgent_session(cluster):
+    await cluster.berth.set_capacity("p1", runs=2)
+    await cluster.kruntimes.create(labelled(task("long", "sleep 70"), URGENT))
+    await cluster.kruntimes.create(labelled(session("sandbox", lease_seconds=1), URGENT))
+
+
+@pytest.mark.parametrize("obstacle", [be_unready, run_an_urgent_job, wait_with_an_urgent_session])
+async def test_a_step_stays_ahead_of_new_jobs_while_none_could_use_its_slot(obstacle):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        cluster.berth.put(URGENT_CLASS)
+        await cluster.kruntimes.create(workflow_run("ci", build=job(3, 3)))
+        await cluster.run_for(1)
+        await cluster.kruntimes.create(workflow_run("other", a=job(999), b=job(999)))
+        await cluster.run_for(1)
+        await obstacle(cluster)
+        await cluster.run_until(lambda: S1 in started(cluster), 140)
+        assert S1 in started(cluster)
+
+
 @DRIVERS
 async def test_more_begun_jobs_than_slots_all_end(driver):
     async with virtual_cluster(pods=1, slots=4, driver=driver) as cluster:

@@ -153,15 +153,21 @@ class JobSteps:
             self._store(replace(run, job_slot=pod))
 
     def _expire(self, uid: str) -> None:
-        """While other Runs have taken the slot, it costs nothing to stay ahead of the jobs that have not begun."""
+        """While no other job could use the slot either, it costs nothing to stay ahead of those that have not begun."""
         run = self._state.items.get(uid)
         if run is not None:
-            self._set_slot(uid, run.job_slot if is_waiting(run) and self._is_pod_full(run) else "")
+            self._set_slot(uid, run.job_slot if is_waiting(run) and self._is_pod_closed_to(run) else "")
 
-    def _is_pod_full(self, run: Item) -> bool:
-        pod = self._state.candidate_named(run.pool, run.job_slot)
+    def _is_pod_closed_to(self, run: Item) -> bool:
+        """Whether the job's Pod is unavailable, full, or kept for higher priorities."""
+        state = self._state
+        pod = state.candidate_named(run.pool, run.job_slot)
         if pod is None:
             return False
-        has_session = any(other.is_exclusive for other in self._state.items_placed_on(pod.uid))
-        used = self._state.occupancy.ledger.use(pod.uid)
-        return has_session or used.get(SLOTS, 0) >= (pod.capacity or {}).get(SLOTS, 0)
+        has_session = any(other.is_exclusive for other in state.items_placed_on(pod.uid))
+        is_kept = any(pod.uid in standing.kept for standing in state.kept_places.standings_against(run))
+        if state.availability(pod) or has_session or is_kept:
+            return True
+        urgent = [other for other in state.kept_places.nominees_on(pod) if other.priority > run.priority]
+        used = state.occupancy.ledger.use(pod.uid).get(SLOTS, 0)
+        return used + len(urgent) >= (pod.capacity or {}).get(SLOTS, 0)
