@@ -334,3 +334,47 @@ async def test_a_pull_request_starts_before_the_rest_of_another_teams_matrix():
         await cluster.kruntimes.create(labelled(workflow_run("ci", build=job(1, 1)), {TEAM_LABEL: "web"}))
         await cluster.run_for(8)
         assert cluster.kruntimes.phases("WorkflowRun")["ci"] == "Succeeded"
+
+
+@pytest.mark.costly
+@DRIVERS
+async def test_a_steady_queue_of_younger_tasks_does_not_starve_a_matrix(driver):
+    """Each of the 16 gaps lets one task in. More start only on the slot of the one job that waits behind them."""
+    async with virtual_cluster(pods=2, slots=2, driver=driver) as cluster:
+        kruntimes = cluster.kruntimes
+        await kruntimes.create(workflow_run("ci", **{f"j{number}": job(1, 1, 1) for number in range(8)}))
+        await cluster.run_for(1)
+        first_steps = {run_name("ci", f"j{number}", "s0") for number in range(8)}
+        created = 0
+        while not first_steps <= set(started(cluster)):
+            for _ in range(30 - sum(name.startswith("task") for name in kruntimes.unfinished())):
+                await kruntimes.create(task(f"task-{created}", "sleep 2"))
+                created += 1
+            await cluster.run_for(1)
+        assert 0 < sum(name.startswith("task") for name in started(cluster)) < 30
+
+
+@pytest.mark.costly
+@DRIVERS
+@pytest.mark.parametrize(("pods", "slots"), [(1, 1), (1, 2), (2, 1), (2, 2)])
+async def test_a_matrix_ends_although_each_job_waits_for_tasks_of_its_own(driver, pods, slots):
+    """Each first step submits four tasks, and the second step runs until they have ended."""
+    jobs = [f"j{number}" for number in range(pods * slots + 2)]
+    async with virtual_cluster(pods=pods, slots=slots, driver=driver) as cluster:
+        kruntimes = cluster.kruntimes
+        await kruntimes.create(workflow_run("ci", **{name: job(2, float("inf")) for name in jobs}))
+        for _ in range(100):
+            for name in jobs:
+                children = {f"{name}-task-{number}" for number in range(4)}
+                if run_name("ci", name, "s0") in kruntimes.executing():
+                    for child in sorted(children - kruntimes.phases().keys()):
+                        await kruntimes.create(task(child, "sleep 1"))
+                second = run_name("ci", name, "s1")
+                if second in kruntimes.executing() and children.isdisjoint(kruntimes.unfinished()):
+                    runtimed = kruntimes.runtimeds[kruntimes.executing()[second]]
+                    runtimed.executions[second].ends_at = cluster.api.now()
+                    runtimed.wake(second)
+            await cluster.run_for(1)
+            if not kruntimes.unfinished("WorkflowRun"):
+                break
+        assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.kinds import Kinds
-from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.objects.clock import SECOND, Clock, ScheduleWakeup
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import SLOTS, Item, is_waiting
 from berth_server.objects.jobs import WORKFLOW_RUN, Job, Progress, job_of, progress, workflow_key, workflow_uid
@@ -150,7 +150,21 @@ class JobSteps:
             self.expiries.cancel(uid)
         run = self._state.items.get(uid)
         if run is not None and run.job_slot != pod:
-            self._store(replace(run, job_slot=pod))
+            queued_as_of = self._turn_for(run) if pod and is_waiting(run) else 0
+            self._store(replace(run, job_slot=pod, queued_as_of=queued_as_of))
+
+    def _turn_for(self, step: Item) -> int:
+        """Return the time as of which a job's next step is queued, or 0 for its own.
+
+        The step keeps older jobs from beginning, so it takes their turn. Otherwise a steady queue of younger tasks
+        would pass them all. But the step may need one of those tasks, which would never start if every job did that.
+        So it passes them only while another job's step waits behind them, and so lends them its slot.
+        """
+        pending = (self._state.items.get(each.run_uid) for each in self._latest.values() if each.phase == "Pending")
+        rivals = [run for run in pending if run and (run.pool, run.priority) == (step.pool, step.priority)]
+        if not any(run.job_slot and not run.queued_as_of for run in rivals):
+            return 0
+        return min((run.arrival - SECOND for run in rivals if not run.job_slot), default=0)
 
     def _expire(self, uid: str) -> None:
         """While no other job could use the slot either, it costs nothing to stay ahead of those that have not begun."""

@@ -255,7 +255,7 @@ class Reader:
             item.uid,
             item.pool,
             item.priority,
-            item.arrival,
+            item.queued_as_of or item.arrival,
             sort_key=self.sort_key(item),
             ordinal=ordinal,
             share=item.share,
