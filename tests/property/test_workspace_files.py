@@ -33,6 +33,7 @@ DEFECTS = {
     "an unknown job": (first_use.is_unused, "job is not None and", "job is None or", 184),
     "a later step": (jobs.progress, " or position > 0", "", 146),
     "an unmarked stay": (workspace_placement._filter_by_movable_workspace, " or needs_mark", "", 94),
+    "a refused mark": (workspace_placement._filter_by_movable_workspace, "if needs_mark and", "if False and", 100198),
     "a former leader's bind": (PreBindPlugins._writes_of, "step.fences_former_leaders", "False", 48),
     "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 32),
 }
