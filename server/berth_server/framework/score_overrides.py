@@ -93,7 +93,8 @@ def _row_of_lowest_rank(cycle: Cycle, best_row: int, feasible: Rows | None) -> i
     if ranks is None or not ranks[best_row]:
         return best_row
     rows = _feasible_rows(cycle, feasible)
-    return ranking(cycle, rows[ranks[rows] == ranks[rows].min()]).best()
+    lowest = rows[ranks[rows] == ranks[rows].min()]
+    return ranking(cycle, lowest).best() if cycle.view.steers else cycle.best_of(lowest)
 
 
 def total_last_resort_ranks(cycle: Cycle) -> Int64s | None:
