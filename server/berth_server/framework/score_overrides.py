@@ -14,7 +14,7 @@ import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import FEASIBLE, NO_ROW
-from berth_server.framework.last_resorts import Avoided, ranks_of
+from berth_server.framework.last_resorts import Avoided, Drawback, ranks_of
 from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
@@ -108,6 +108,8 @@ def last_resorts(cycle: Cycle) -> list[Avoided]:
     found: list[Avoided] = []
     for plugin in cycle.profile.last_resort_filters:
         found += plugin.last_resorts(cycle.item, cycle.view)
+    if cycle.profile.has_custom_score:  # nothing is wrong with a spare Pod, and it may be the one that the user prefers
+        return [avoided for avoided in found if avoided.drawback is not Drawback.SPARE]
     return found
 
 

@@ -2,12 +2,14 @@
 
 import pytest
 
+from berth.plugins import Filter, Reads, Score
 from berth_server.config.file import Config
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from testkit.builders import ago, joins, run, runtime_pod, step_of_job, term, workflow_of_job
 from testkit.explaining.asking import explain
 from testkit.harness import Harness
+from testkit.plugins.staging import add_metadata, stage
 
 PODS = [runtime_pod(f"p{number}", capacity={"runs": 2}) for number in range(8)]
 SESSION = {"mode": {"session": {}}}
@@ -88,3 +90,37 @@ async def test_a_pod_with_a_function_is_not_spare():
     tasks = [run(f"t{number}", on=PODS[number]) for number in range(3)]
     harness = await Harness(*PODS[:4], ended_session(), *tasks, run("f", on=PODS[3], **FUNCTION), run("r")).start()
     assert "p2 is left for sessions, so it is used last." in str(await explain(harness))
+
+
+class Cheap(Score):
+    reads = Reads(candidate_labels=["cheap"])
+
+    def score(self, item, candidate):
+        return 100 if candidate.labels.get("cheap") else 0
+
+
+class AnyPod(Filter):
+    reasons = ("Never",)
+
+    def filter(self, item, candidate):
+        return None
+
+
+@pytest.mark.parametrize(("present", "spec"), [([ended_session()], {}), ([], FUNCTION)], ids=["tasks", "functions"])
+@pytest.mark.parametrize(
+    ("custom", "settings", "want"),
+    [
+        pytest.param([Cheap], {"Cheap": {"weight": 9}}, "123456", id="a custom score decides"),
+        pytest.param([AnyPod], {}, "34567", id="a custom filter changes nothing"),
+        pytest.param([], {"LeastLoaded": {"enabled": False}}, "234567", id="packing"),
+    ],
+)
+async def test_spare_pods_and_the_profile(present, spec, custom, settings, want):
+    cheap = add_metadata(runtime_pod("p7", capacity={"runs": 2}), labels={"cheap": "yes"})
+    harness = await stage(custom, *PODS[:7], cheap, *present, **settings)
+    assert await empty_after(harness, 3, **spec) == want
+
+
+@pytest.mark.parametrize(("custom", "want"), [([Cheap], ""), ([AnyPod], "7")], ids=["score", "filter"])
+async def test_only_a_custom_score_ends_the_sparing(custom, want):
+    assert await empty_after(await stage(custom, *PODS, ended_session()), 8) == want
