@@ -6,7 +6,7 @@ from berth.plugins import Filter, Reads, Score
 from berth_server.config.file import Config
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
-from testkit.builders import ago, joins, run, runtime_pod, step_of_job, term, workflow_of_job
+from testkit.builders import ago, joins, node_for_runs, run, runtime_pod, step_of_job, term, workflow_of_job
 from testkit.explaining.asking import explain
 from testkit.harness import Harness
 from testkit.plugins.staging import add_metadata, stage
@@ -79,6 +79,12 @@ async def test_a_failing_pod_is_not_spare(failures):
     assert harness.placements()["ns/next"] == "ns/p6"
 
 
+async def test_a_cordoned_pod_is_not_spare():
+    node = node_for_runs("n1") | {"spec": {"unschedulable": True}}
+    harness = await Harness(*PODS[:7], runtime_pod("p7", node="n1"), node, ended_session()).start()
+    assert await empty_after(harness, 12) == "67"
+
+
 async def test_a_pod_that_keeps_the_slot_of_a_job_is_not_empty():
     step = step_of_job("s0", on=PODS[7])
     harness = await Harness(*PODS, ended_session(), workflow_of_job(), step).start()
@@ -86,9 +92,10 @@ async def test_a_pod_that_keeps_the_slot_of_a_job_is_not_empty():
     assert await empty_after(harness, 13) == "6"
 
 
-async def test_a_pod_with_a_function_is_not_spare():
+@pytest.mark.parametrize("mode", [FUNCTION, SESSION], ids=["function", "session"])
+async def test_a_pod_with_a_lasting_run_is_not_spare(mode):
     tasks = [run(f"t{number}", on=PODS[number]) for number in range(3)]
-    harness = await Harness(*PODS[:4], ended_session(), *tasks, run("f", on=PODS[3], **FUNCTION), run("r")).start()
+    harness = await Harness(*PODS[:4], ended_session(), *tasks, run("f", on=PODS[3], **mode), run("r")).start()
     assert "p2 is left for sessions, so it is used last." in str(await explain(harness))
 
 
