@@ -40,6 +40,8 @@ class Incident(StrEnum):
     BROKEN_POD = "broken Pod"
     BROKEN_BUILDS = "Pod that fails builds"
     RESTART = "restart of Berth"
+    DEAD_NODE = "dead Node"
+    """The Pods of `count` Nodes fall silent, and are deleted after `seconds`."""
 
 
 FAULTS: Final = (Incident.BROKEN_POD, Incident.BROKEN_BUILDS, Incident.BROKEN_ROLLOUT)
@@ -125,6 +127,8 @@ NAMED: Final = {
     ),
     "function-and-drain": Day(2, 4, {Class.FUNCTION: 25, Class.TASK: 30}, (Event(180, Incident.DRAIN, 2),), 300),
     "sessions-in-a-large-pool": Day(20, 8, {Class.TASK: 15, Class.LONG_TASK: 20, Class.SESSION: 15}),
+    "sessions-and-a-team": Day(8, 1, {Class.TASK: 50, Class.SESSION: 120}, teams=1),
+    "dead-zone": _tasks(40, Event(60, Incident.DEAD_NODE, 2, seconds=30), Event(65, Class.BACKLOG, 30)),
 }
 
 

@@ -114,3 +114,13 @@ def what_is_worse(before: Outcome, after: Outcome) -> Iterator[str]:
             yield f"{name} mean {old.mean:.0f} -> {new.mean:.0f} s"
         elif new.p90 > 1.5 * old.p90 + 3 * chance_seconds:
             yield f"{name} p90 {old.p90:.0f} -> {new.p90:.0f} s"
+
+
+def what_is_lost_more_often(before: Outcomes, after: Outcomes) -> Iterator[str]:
+    """Yield each class that loses more on so many days that chance does not explain it, however little on each."""
+    for name in Class:
+        changes = [total([after[day]], name).undone - total([old], name).undone for day, old in before.items()]
+        worse = sum(change > 0 for change in changes)
+        better = sum(change < 0 for change in changes)
+        if worse - better > 2.5 * math.sqrt(worse + better):  # a sign test
+            yield f"More {name} are lost or hung on {worse} days, and fewer on {better}."

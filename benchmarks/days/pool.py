@@ -29,6 +29,7 @@ class Pod:
     version: int
     ready_at: float
     fault: Incident | None = None
+    deleted_at: int | None = None
     is_ready: bool = False
     is_released: bool = False
     """Whether the Deployment has left it to the guard."""
@@ -68,11 +69,16 @@ class Pool:
     async def begin(self, event: Event) -> None:
         """Begin an incident."""
         replicas = [pod for pod in self.pods.values() if not pod.is_released]
+        nodes = list(dict.fromkeys(pod.node for pod in replicas))[: event.count]
         match event.what:
             case Incident.BROKEN_POD | Incident.BROKEN_BUILDS:
                 replicas[len(replicas) // 2].fault = event.what
+            case Incident.DEAD_NODE:
+                for pod in (pod for pod in replicas if pod.node in nodes):
+                    self._cluster.kruntimes.runtimeds[pod.name].is_frozen = True
+                    pod.deleted_at = event.at + event.seconds
             case Incident.CORDON | Incident.DRAIN:
-                for node in list(dict.fromkeys(pod.node for pod in replicas))[: event.count]:
+                for node in nodes:
                     await self._cordon(node, event)
             case Incident.ROLLOUT:
                 self._version += 1
@@ -100,6 +106,9 @@ class Pool:
         """Do the work of the guard, of whoever drains, of the Deployment's controller and of the kubelets."""
         if self._guard:
             await self._guard.step()
+        for pod in self.pods.values():
+            if pod.deleted_at == now:
+                await self._cluster.berth.delete("Pod", pod.name)
         await self._forget_deleted_pods(now)
         await self._drain(now)
         await self._roll_out(now)

@@ -28,7 +28,7 @@ def test_a_small_day_counts_each_task_and_the_drain():
 def test_the_seeds_draw_every_class_and_incident():
     days = [day_named(seed) for seed in SEEDS]
     drawn = {name for day in days for name in (*day.loads, *(event.what for event in day.events))}
-    assert drawn == {*Class, *Incident} - {Incident.CORDON, Incident.BROKEN_ROLLOUT}
+    assert drawn == {*Class, *Incident} - {Incident.CORDON, Incident.BROKEN_ROLLOUT, Incident.DEAD_NODE}
 
 
 @pytest.mark.costly
@@ -60,6 +60,14 @@ def test_only_a_clear_difference_is_flagged(before, after, expected):
 def test_a_few_losses_beside_a_broken_pod_are_chance(lost, is_flagged):
     before, after = (Outcome("busy-broken-pod", 0, {"tasks": Tally(lost=count)}) for count in (0, lost))
     assert any(what_is_worse(before, after)) == is_flagged
+
+
+@pytest.mark.parametrize(("worse", "better", "is_flagged"), [(7, 0, True), (6, 0, False), (9, 3, False), (0, 9, False)])
+def test_a_small_loss_on_many_days_is_flagged(worse, better, is_flagged):
+    losses = dict(zip(SEEDS, [2] * worse + [0] * better + [1] * 5, strict=False))
+    before = {day: Outcome(day, 0, {"tasks": Tally(lost=1)}) for day in losses}
+    after = {day: Outcome(day, 0, {"tasks": Tally(lost=lost)}) for day, lost in losses.items()}
+    assert any(outcomes.what_is_lost_more_often(before, after)) == is_flagged
 
 
 @pytest.mark.costly
