@@ -39,8 +39,6 @@ class Choice:
 
     feasible: set[str]
     best: set[str]
-    runner_up: str = ""
-    """For a Run: the best Pod if the very best is left for sessions."""
 
 
 class Kind(Hashable, Protocol):
@@ -182,9 +180,7 @@ class Runs:
         """See Kind."""
         held = [run_rules.Reserved(uid_of(each), key_of(each), seat) for each, seat in reserved]
         verdict = run_rules.judge([*items, *candidates], instant(NOW), key_of(item), reserved=held)
-        others = sorted(verdict.scores.keys() - {verdict.chosen})
-        runner_up = max(others, key=lambda name: verdict.scores[name].total, default="")
-        return Choice(set(verdict.scores), {verdict.chosen or ""}, runner_up)
+        return Choice(set(verdict.scores), {verdict.chosen or ""})
 
 
 class SharedRuns(Runs):

@@ -38,6 +38,7 @@ class Ask:
     runtime: str
     cancelled: bool
     session: bool
+    function: bool
     requests: dict[str, int]
     affinity: tuple[Selector, ...]
     anti_affinity: tuple[Selector, ...]
@@ -68,6 +69,7 @@ def read_ask(run: Json) -> Ask:
         runtime=as_text(spec.get("runtime"), faults),
         cancelled=as_flag(spec.get("cancelRequested"), faults) or termination == "Immediate",
         session=is_session(run),
+        function=is_function(run),
         requests=_read_requests(spec, faults),
         affinity=tuple(_read_term(term, faults) for term in _terms(affinity, REQUIRED, faults)),
         anti_affinity=tuple(_read_term(term, faults) for term in _terms(anti_affinity, REQUIRED, faults)),
@@ -78,6 +80,10 @@ def read_ask(run: Json) -> Ask:
         workspace=_read_workspace(spec.get("workspace"), faults),
         faults=frozenset(faults),
     )
+
+
+def is_function(run: Json) -> bool:
+    return as_map(part(run, "spec").get("mode"), set()).get("function") is not None and not is_session(run)
 
 
 def is_session(run: Json) -> bool:

@@ -15,6 +15,7 @@ from testkit.oracle.clock import parse_duration, parse_instant, seconds
 from testkit.oracle.fields import UNSUPPORTED, Json, annotations_of, condition_of, labels_of, meta, part
 from testkit.oracle.filters import REASONS, Question, every_rejection, first_rejection, workspace_placement
 from testkit.oracle.scores import PodScore, score_pods
+from testkit.oracle.spare import spare_ranks
 from testkit.oracle.view import PENDING_PHASES, TERMINAL_PHASES, Key, Reserved, build_view, is_active, phase_of
 
 GROUP_ANNOTATION = "berth.dev/pod-group-name"
@@ -66,12 +67,14 @@ def judge(
     bound = [status for each in view.workspaces.values() if (status := part(each, "status")).get("phase") == "Bound"]
     hosts = [(status.get("boundPod"), status.get("boundPodUID") or "") for status in bound if ask.session]
     in_the_way = {pod.name: hosts.count((pod.name, "")) + hosts.count((pod.name, pod.uid)) for pod in pool}
+    spare = spare_ranks(question, objects)
+    order = {name: (in_the_way[name], spare.get(name, 0), -score.total, name) for name, score in scores.items()}
     loss = "; its workspace was lost" if workspace_placement(question, None) == "WorkspaceLost" else ""
     return Verdict(
         eligibility=eligibility,
         rejections=rejections,
         scores=scores,
-        chosen=min(scores, key=lambda name: (in_the_way[name], -scores[name].total, name), default=None),
+        chosen=min(order, key=order.__getitem__, default=None),
         considered=len(pool),
         feasible=len(scores),
         message="" if scores else waiting_message(rejections) + loss,

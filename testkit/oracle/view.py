@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from testkit.oracle.ask import is_session, repelled_by, use_of
+from testkit.oracle.ask import is_function, is_session, repelled_by, use_of
 from testkit.oracle.fields import Json, annotations_of, labels_of, meta, part
 from testkit.oracle.quantity import parse_quantity
 from testkit.oracle.selectors import Selector
@@ -52,6 +52,7 @@ class Target:
     pod_uid: str
     repels: tuple[Selector, ...]
     session: bool
+    function: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,9 +147,9 @@ def _targets(
 ) -> list[Target]:
     in_view = {pod.uid for pod in here}
     return [
-        Target(labels_of(runs[run_uid]), pod_uid, repelled_by(runs[run_uid]), is_session(runs[run_uid]))
+        Target(labels_of(run), pod_uid, repelled_by(run), is_session(run), is_function(run))
         for run_uid, pod_uid in placements
-        if pod_uid in in_view and meta(runs[run_uid], "namespace") == namespace
+        if pod_uid in in_view and meta(run := runs[run_uid], "namespace") == namespace
     ]
 
 
