@@ -333,9 +333,15 @@ async def test_a_stream_that_ended_is_opened_again() -> None:
             with pytest.raises(berth.BerthError) as caught:
                 await asking
             assert caught.value.reason == "SHUTTING_DOWN"
-            with pytest.raises(berth.BerthError) as caught:
-                await client.plan(item())
-            assert caught.value.reason == "SHUTTING_DOWN"
+
+            # grpc.aio loses the status of a stream that ends during a write. The call after that must open one too.
+            reasons = []
+            while "SHUTTING_DOWN" not in reasons and len(reasons) < 20:
+                with pytest.raises(berth.BerthError) as caught:
+                    await client.plan(item())
+                assert caught.value.code is grpc.StatusCode.UNAVAILABLE
+                reasons.append(caught.value.reason)
+            assert reasons == [""] * (len(reasons) - 1) + ["SHUTTING_DOWN"]
 
 
 async def test_a_client_that_is_closed_ends_its_calls(rig: Rig) -> None:
