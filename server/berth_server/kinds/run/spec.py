@@ -88,6 +88,11 @@ class ParsedSpec:
         """The rules through which a placed Run affects other Runs."""
         return (*self.required_anti, SESSION) if self.is_exclusive else self.required_anti
 
+    @property
+    def has_preferences(self) -> bool:
+        """Whether the Run has a preferred term of affinity or of anti-affinity."""
+        return bool(self.preferred_affinity or self.preferred_anti)
+
 
 def parsed(item: Item) -> ParsedSpec:
     """Return the parsed spec of a Run."""

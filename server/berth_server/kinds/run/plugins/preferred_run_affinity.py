@@ -61,7 +61,7 @@ class PreferredRunAffinity(ScorePlugin, WordedScore):
 def preferred_weights(item: Item, view: View) -> Int64s | None:
     """Sum the weights of the satisfied terms for each row. Return None if the Run has no preferred terms."""
     spec = parsed(item)
-    if not spec.preferred_affinity and not spec.preferred_anti:
+    if not spec.has_preferences:
         return None
 
     weight_sums = np.zeros(len(view.columns), np.int64)
