@@ -6,7 +6,7 @@ Runtime Pod, and then the next step keeps it until it is reserved. See `Item.job
 All of this follows from the watches. Nothing is written, so a standby and a restarted server come to the same result.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -160,11 +160,16 @@ class JobSteps:
         would pass them all. But the step may need one of those tasks, which would never start if every job did that.
         So it passes them only while another job's step waits behind them, and so lends them its slot.
         """
-        pending = (self._state.items.get(each.run_uid) for each in self._latest.values() if each.phase == "Pending")
-        rivals = [run for run in pending if run and (run.pool, run.priority) == (step.pool, step.priority)]
-        if not any(run.job_slot and not run.queued_as_of for run in rivals):
+        with_pod = (latest for latest in self._latest.values() if latest.pod)  # few, however many jobs wait to begin
+        if not any(run.job_slot and not run.queued_as_of for run in self._rivals_of(step, with_pod)):
             return 0
+        rivals = self._rivals_of(step, self._latest.values())
         return min((run.arrival - SECOND for run in rivals if not run.job_slot), default=0)
+
+    def _rivals_of(self, step: Item, jobs: Iterable[_Latest]) -> Iterator[Item]:
+        """Yield the pending steps of these jobs that have the step's pool and priority."""
+        pending = (self._state.items.get(latest.run_uid) for latest in jobs if latest.phase == "Pending")
+        return (run for run in pending if run and (run.pool, run.priority) == (step.pool, step.priority))
 
     def _expire(self, uid: str) -> None:
         """While no other job could use the slot either, it costs nothing to stay ahead of those that have not begun."""
