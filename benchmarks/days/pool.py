@@ -103,7 +103,7 @@ class Pool:
             self.removals.append(Removal(event.what, [pod.name for pod in self.pods.values() if pod.node == node]))
 
     async def step(self, now: int) -> None:
-        """Do the work of the guard, of whoever drains, of the Deployment's controller and of the kubelets."""
+        """Play one second of the guard, the drains, the Deployment's controller and the kubelets."""
         if self._guard:
             await self._guard.step()
         for pod in self.pods.values():
