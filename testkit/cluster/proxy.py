@@ -1,7 +1,8 @@
 """A proxy in front of the API server that injects network faults into selected requests.
 
 Each connection carries one request. Other requests, including watches, pass unchanged. The faults are in `faults` and
-`watch_faults`.
+`watch_faults`. The proxy never drops an event of a watch and then goes on, because no client could notice that. A seed
+fixes the order of the faults, but not which request meets which fault.
 """
 
 import asyncio

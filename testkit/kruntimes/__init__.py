@@ -4,6 +4,9 @@
     await kruntimes.create(workflow_run("ci", build=job(10, 20)))
     await kruntimes.step()
 
+The steps of `job(10, 20)` pass a file on, so a step on the wrong Pod fails, and `journal.missed_files` names it.
+`journal.interrupted` has the Runs whose Pod went.
+
 It plays kruntimes' defects too, and knows nothing of Berth's decisions. No container runs: runtimed interprets a few
 shell commands. These behaviours are played:
 

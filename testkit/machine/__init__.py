@@ -1,5 +1,14 @@
 """The state machine: random histories of a whole server, checked after every step. See docs/contributing/testing.md.
 
+The items are Runs or Pods, alone, in PodGroups or under a CompositePodGroup. A step changes an item, a candidate or a
+group, lets a watch lag or break, fails a write, stalls the driver, makes a call as a client, moves a clock, or replaces
+the leader. The cluster makes progress by itself, and the steps only disturb it. Otherwise few histories would reach a
+bind.
+
+The machine does not cover gRPC, HTTP, the election, paged lists, restores of etcd, other schedulers, or groups that are
+large or whose members differ. Each has its own tests.
+
+The checks read the cluster's JSON and the writes on the network, and compare them with the oracles in `testkit.oracle`.
 Every machine checks these invariants, at the times in brackets:
 
 - CAP (every step, every decision): The leader counts every assignment and every write that can still be applied. A new

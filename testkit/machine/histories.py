@@ -2,7 +2,8 @@
 
 Hypothesis's own generator cannot guarantee that, because it uses constants from the imported modules. It also spends
 many examples on short or nearly equal histories. So a seeded backend makes the choices, and Hypothesis still selects
-the rules, replays a failure, shrinks it and prints it.
+the rules, replays a failure, shrinks it and prints it. Its interface for backends is experimental, so this module may
+need a change when you upgrade that library.
 """
 
 from collections import deque

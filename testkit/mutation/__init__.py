@@ -1,5 +1,9 @@
 """Draws mutants of a package at random, and reports those that no test notices. See docs/contributing/testing.md.
 
+The operators of mutmut change function bodies, but no constants of modules and no default values. Each mutant lives
+only in the memory of a forked process, which runs the tests that reach the changed line for up to 10 s of CPU time. A
+failure counts only if that test passes without the mutant, and fails again with it.
+
 - `drawing` lists the changes that mutmut can make to the functions of a file, and draws some.
 - `mutant` plants one change in the memory of a process. No file is ever changed.
 - `forks` runs collected tests in a forked process, so that a mutant costs neither imports nor collection.

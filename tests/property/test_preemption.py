@@ -1,4 +1,15 @@
-"""Previews against kube-scheduler's recorded verdicts, and against exhaustive search on random worlds."""
+"""Previews against kube-scheduler's recorded verdicts, and against exhaustive search on random worlds.
+
+`test_budgets.py` checks that a gang breaks a budget only if an exhaustive search finds no other way. Set
+`BERTH_PREEMPTION_WORLDS` to try more worlds.
+
+To find out whether a part of the search is still needed, switch it off, and compare costs and CPU times on these
+worlds. Keep three parts even if that shows no gain, because each guarantees something:
+
+- The search also tries kube-scheduler's victims for a single Pod, so on that Node its choice never costs more.
+- It treats equal replicas as interchangeable, so it evicts the replica that started last.
+- It samples 100 Nodes, so it ends soon even if thousands of Nodes could win.
+"""
 
 import gzip
 import json

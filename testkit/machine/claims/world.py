@@ -1,4 +1,4 @@
-"""A world in which every Pod has a claim, and its safety checks. docs/contributing/testing.md lists the invariants."""
+"""A world in which every Pod has a claim, and its safety checks. `testkit.machine` lists the invariants."""
 
 from collections import Counter
 from collections.abc import Callable
