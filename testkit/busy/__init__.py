@@ -8,4 +8,5 @@
 - `jobs`: the controllers and kubelets of the last three.
 
 `python -m testkit.busy 0-199` plays a range of seeds for Runs. Add `gangs`, `all-pods` or `training` for the others.
+Add `two-drivers` to let two drivers race for the queue.
 """
