@@ -149,8 +149,10 @@ def _forecast_lines(result: pb.SimulationResult, change: str) -> Iterator[str]:
     if may_get_stuck(result):
         yield f"It depends on {forecast.depends_on}"
         yield f"The {change} may get stuck{_progress_suffix(result)}"
-    elif result.forecast.outcome == pb.FORECAST_OUTCOME_STUCK:
-        yield f"The {change} gets stuck{_progress_suffix(result)}"
+    elif forecast.outcome == pb.FORECAST_OUTCOME_STUCK:
+        # A new workload has no rollout, and its headline has said that it does not fit.
+        if result.fits or result.HasField("rollout") or change == "drain":
+            yield f"The {change} gets stuck{_progress_suffix(result)}"
     elif rollout.replaces_pods:
         yield f"The rollout completes{_limits_suffix(result)}, if the new Pods start and pass their probes"
 

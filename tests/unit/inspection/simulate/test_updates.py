@@ -161,6 +161,20 @@ def test_the_verdict(tmp_path, manifest, flags, want):
     assert (result.stdout.rstrip().rpartition("workload fits ")[2], result.exit_code) == want
 
 
+@pytest.mark.parametrize(
+    ("manifest", "has_rollout"),
+    [
+        pytest.param(release(cpu="90"), True, id="a running Deployment"),
+        pytest.param(release(cpu="90", name="new"), False, id="a new Deployment"),
+        pytest.param(pod_json("bare", cpu="90"), False, id="a Pod"),
+    ],
+)
+def test_only_a_running_workload_has_a_rollout_that_gets_stuck(tmp_path, manifest, has_rollout):
+    cluster = Cluster(tmp_path, node_json("n1", cpu="9"), node_json("n2", cpu="9"), *running())
+    result = cluster.ask("simulate", "-f", "-", "--update", "--exit-code", text=json.dumps(manifest))
+    assert ("The rollout gets stuck" in result.stdout, result.exit_code) == (has_rollout, 3)
+
+
 def test_an_update_says_which_workload_is_new(tmp_path):
     cluster = Cluster(tmp_path, node_json("n1", cpu="9"), node_json("n2", cpu="9"), *running(), pod_json("waits"))
     text = json.dumps(release(cpu="1")) + json.dumps(release(cpu="1", name="new"))
