@@ -74,7 +74,7 @@ def _print_worse_days(before: Outcomes, played: Outcomes, arguments: argparse.Na
     worse = {day: text for day, text in findings.items() if text}
     for day, text in worse.items():
         print(f"{text}: {command} ONLY={day}")
-    for text in outcomes.what_is_lost_more_often(before, played):
+    for text in outcomes.what_is_worse_on_many_days(before, played):
         print(text)
     print(f"{len(worse)} of {len(before)} days are clearly worse than in {arguments.against.name}.")
     if missing := len(played) - len(before):

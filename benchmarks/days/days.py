@@ -102,13 +102,18 @@ def _tasks(load: int, *events: Event, seconds: int = 300) -> Day:
     return Day(12, 2, {Class.TASK: load}, events, seconds, has_guard=False)
 
 
+def _beside_a_matrix(class_: Class) -> Day:
+    """Several come one after the other, because the wait of a single one may be chance."""
+    return Day(4, 2, {}, (Event(0, Class.MATRIX, 60), *(Event(at, class_) for at in range(60, 540, 60))))
+
+
 NAMED: Final = {
     "ci": _ci(),
     "ci-sessions": _ci()._replace(loads={Class.WORKFLOW: 58, Class.SESSION: 17}),
     "ci-scale-up": _ci(Event(300, Incident.SCALE_UP, 6))._replace(pods=6, loads={Class.WORKFLOW: 140}),
     "ci-rollout": _ci(Event(300, Incident.ROLLOUT)),
     "ci-broken-pod": _ci(Event(300, Incident.BROKEN_POD)),
-    "ci-broken-builds": _ci(Event(300, Incident.BROKEN_BUILDS)),
+    "ci-broken-builds": _ci(Event(300, Incident.BROKEN_BUILDS))._replace(seconds=2700),  # a pause pays off late
     "quiet-broken-pod": _tasks(40, Event(60, Incident.BROKEN_POD), seconds=900),
     "busy-broken-pod": _tasks(85, Event(60, Incident.BROKEN_POD), seconds=900),
     "sudden-drain": _tasks(85, Event(60, Incident.DRAIN)),
@@ -120,8 +125,8 @@ NAMED: Final = {
     "faulty-trickle": _tasks(85, Event(60, Class.FAULTY, 120, seconds=240)),
     "faulty-burst": _tasks(85, Event(60, Class.FAULTY, 300)),
     "matrix-and-scale-up": Day(2, 2, {}, (Event(0, Class.MATRIX, 40), Event(90, Incident.SCALE_UP, 18))),
-    "pull-request": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.PULL_REQUEST))),
-    "urgent-job": Day(4, 2, {}, (Event(0, Class.MATRIX, 60), Event(60, Class.URGENT_WORKFLOW))),
+    "pull-request": _beside_a_matrix(Class.PULL_REQUEST),
+    "urgent-job": _beside_a_matrix(Class.URGENT_WORKFLOW),
     "backlog-and-broken-pod": Day(
         10, 2, {}, (Event(0, Incident.BROKEN_POD), Event(0, Class.LONG_TASK, 20), Event(125, Class.BACKLOG, 100))
     ),

@@ -4,6 +4,7 @@ import math
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -116,11 +117,20 @@ def what_is_worse(before: Outcome, after: Outcome) -> Iterator[str]:
             yield f"{name} p90 {old.p90:.0f} -> {new.p90:.0f} s"
 
 
-def what_is_lost_more_often(before: Outcomes, after: Outcomes) -> Iterator[str]:
-    """Yield each class that loses more on so many days that chance does not explain it, however little on each."""
-    for name in Class:
-        changes = [total([after[day]], name).undone - total([old], name).undone for day, old in before.items()]
-        worse = sum(change > 0 for change in changes)
-        better = sum(change < 0 for change in changes)
+def what_is_worse_on_many_days(before: Outcomes, after: Outcomes) -> Iterator[str]:
+    """Yield each class that fares worse on so many days that chance does not explain it, however little on each."""
+    comparisons = {"more lost or hung": _loses_more, "a longer mean wait": _waits_longer}
+    for name, (title, is_worse) in product((*Class, *REMOVALS), comparisons.items()):
+        pairs = [(total([old], name), total([after[day]], name)) for day, old in before.items()]
+        worse = sum(is_worse(new, old) for old, new in pairs)
+        better = sum(is_worse(old, new) for old, new in pairs)
         if worse - better > 2.5 * math.sqrt(worse + better):  # a sign test
-            yield f"More {name} are lost or hung on {worse} days, and fewer on {better}."
+            yield f"{name}: {title} on {worse} days, and the opposite on {better}"
+
+
+def _loses_more(tally: Tally, other: Tally) -> bool:
+    return tally.undone > other.undone
+
+
+def _waits_longer(tally: Tally, other: Tally) -> bool:
+    return tally.mean > 1.1 * other.mean + 1  # nobody notices less

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from benchmarks.days.days import Day, Incident, day_named
 from benchmarks.days.outcomes import Outcome, outcome_of
-from benchmarks.days.pool import Pool
+from benchmarks.days.pool import Pool, Removal
 from benchmarks.days.story import Story
 from benchmarks.days.users import Users
 from benchmarks.days.work import TEAM_LABEL, URGENT, draw_work
@@ -25,6 +25,8 @@ _HUNG_AFTER_SECONDS: Final = 1000
 """The day ends once no Run has started for this long. That is longer than any Run."""
 _LONGEST_REMOVAL_SECONDS: Final = 4000
 """It goes on for this long while Pods are leaving, because the guard waits up to an hour."""
+_AFTERMATH_SECONDS: Final = 60
+"""It also goes on after the last Pod has left, because kruntimes needs a while to notice what was lost with it."""
 
 
 class Play(NamedTuple):
@@ -75,10 +77,16 @@ async def _play(what: Play) -> tuple[Outcome, str]:
 def _goes_on(cluster: VirtualCluster, users: Users, pool: Pool, now: int) -> bool:
     starts = cluster.kruntimes.journal.starts
     idle_seconds = cluster.api.now() - starts[-1].at if starts else now
-    is_removing = any(removal.seconds is None for removal in pool.removals)
+    is_removing = any(_is_under_way(removal, now) for removal in pool.removals)
     if is_removing:
         return idle_seconds < _LONGEST_REMOVAL_SECONDS
     return bool(users.coming) or (users.are_waiting and idle_seconds < _HUNG_AFTER_SECONDS)
+
+
+def _is_under_way(removal: Removal, now: int) -> bool:
+    if removal.began_at is None or removal.seconds is None:
+        return True
+    return now < removal.began_at + removal.seconds + _AFTERMATH_SECONDS
 
 
 async def _restart_if_due(cluster: VirtualCluster, day: Day, now: int) -> None:

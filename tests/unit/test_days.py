@@ -63,11 +63,24 @@ def test_a_few_losses_beside_a_broken_pod_are_chance(lost, is_flagged):
 
 
 @pytest.mark.parametrize(("worse", "better", "is_flagged"), [(7, 0, True), (6, 0, False), (9, 3, False), (0, 9, False)])
-def test_a_small_loss_on_many_days_is_flagged(worse, better, is_flagged):
-    losses = dict(zip(SEEDS, [2] * worse + [0] * better + [1] * 5, strict=False))
-    before = {day: Outcome(day, 0, {"tasks": Tally(lost=1)}) for day in losses}
-    after = {day: Outcome(day, 0, {"tasks": Tally(lost=lost)}) for day, lost in losses.items()}
-    assert any(outcomes.what_is_lost_more_often(before, after)) == is_flagged
+@pytest.mark.parametrize(
+    ("name", "tally_of"),
+    [
+        pytest.param("tasks", lambda amount: Tally(lost=amount), id="lost"),
+        pytest.param("tasks", lambda amount: Tally(waits={5 * amount: 9}), id="waits"),
+        pytest.param("drain", lambda amount: Tally(waits={60 * amount: 1}), id="drains"),
+    ],
+)
+def test_a_small_harm_on_many_days_is_flagged(name, tally_of, worse, better, is_flagged):
+    amounts = dict(zip(SEEDS, [2] * worse + [0] * better + [1] * 5, strict=False))
+    before = {day: Outcome(day, 0, {name: tally_of(1)}) for day in amounts}
+    after = {day: Outcome(day, 0, {name: tally_of(amount)}) for day, amount in amounts.items()}
+    assert any(outcomes.what_is_worse_on_many_days(before, after)) == is_flagged
+
+
+def test_a_slightly_longer_wait_is_not_flagged_even_on_all_days():
+    before, after = ({day: Outcome(day, 0, {"tasks": Tally(waits={wait: 9})}) for day in SEEDS} for wait in (20, 22))
+    assert not any(outcomes.what_is_worse_on_many_days(before, after))
 
 
 @pytest.mark.costly
