@@ -9,7 +9,7 @@ from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.priority_classes import PRIORITY_LABEL
-from testkit.builders import runtime_pod
+from testkit.builders import joins, runtime_pod, term
 from testkit.calls.replays import check_replay
 from testkit.kruntimes.manifests import action, call, function, job, labelled, session, task, workflow, workflow_run
 from testkit.kruntimes.virtual import start_berth, virtual_cluster
@@ -338,9 +338,10 @@ async def test_a_pull_request_starts_before_the_rest_of_another_teams_matrix():
 
 @pytest.mark.costly
 @DRIVERS
-async def test_a_steady_queue_of_younger_tasks_does_not_starve_a_matrix(driver):
+@pytest.mark.parametrize(("pods", "slots"), [(2, 2), (4, 1)])
+async def test_a_steady_queue_of_younger_tasks_does_not_starve_a_matrix(driver, pods, slots):
     """Each of the 16 gaps lets one task in. More start only on the slot of the one job that waits behind them."""
-    async with virtual_cluster(pods=2, slots=2, driver=driver) as cluster:
+    async with virtual_cluster(pods=pods, slots=slots, driver=driver) as cluster:
         kruntimes = cluster.kruntimes
         await kruntimes.create(workflow_run("ci", **{f"j{number}": job(1, 1, 1) for number in range(8)}))
         await cluster.run_for(1)
@@ -354,27 +355,67 @@ async def test_a_steady_queue_of_younger_tasks_does_not_starve_a_matrix(driver):
         assert 0 < sum(name.startswith("task") for name in started(cluster)) < 30
 
 
+async def play_jobs_with_tasks(cluster, count, spec_of_tasks=lambda _job: {}):
+    """Each first step submits four tasks, and the second step runs until they have ended. Return the Runs left."""
+    jobs = [f"j{number}" for number in range(count)]
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow_run("ci", **{name: job(2, float("inf")) for name in jobs}))
+    for _ in range(50):
+        for name in jobs:
+            children = {f"{name}-task-{number}" for number in range(4)}
+            if run_name("ci", name, "s0") in kruntimes.executing():
+                for child in sorted(children - kruntimes.phases().keys()):
+                    await kruntimes.create(task(child, "sleep 1", **spec_of_tasks(name)))
+            second = run_name("ci", name, "s1")
+            if second in kruntimes.executing() and children.isdisjoint(kruntimes.unfinished()):
+                runtimed = kruntimes.runtimeds[kruntimes.executing()[second]]
+                runtimed.executions[second].ends_at = cluster.api.now()
+                runtimed.wake(second)
+        await cluster.run_for(1)
+        if not kruntimes.unfinished("WorkflowRun"):
+            break
+    return kruntimes.unfinished()
+
+
 @pytest.mark.costly
 @DRIVERS
 @pytest.mark.parametrize(("pods", "slots"), [(1, 1), (1, 2), (2, 1), (2, 2)])
-async def test_a_matrix_ends_although_each_job_waits_for_tasks_of_its_own(driver, pods, slots):
-    """Each first step submits four tasks, and the second step runs until they have ended."""
-    jobs = [f"j{number}" for number in range(pods * slots + 2)]
+@pytest.mark.parametrize(
+    "spec_of_tasks", [lambda _: {}, lambda name: {"workspace": f"ci-{name}"}], ids=["anywhere", "in its workspace"]
+)
+async def test_a_matrix_ends_although_each_job_waits_for_tasks_of_its_own(driver, pods, slots, spec_of_tasks):
     async with virtual_cluster(pods=pods, slots=slots, driver=driver) as cluster:
-        kruntimes = cluster.kruntimes
-        await kruntimes.create(workflow_run("ci", **{name: job(2, float("inf")) for name in jobs}))
-        for _ in range(100):
-            for name in jobs:
-                children = {f"{name}-task-{number}" for number in range(4)}
-                if run_name("ci", name, "s0") in kruntimes.executing():
-                    for child in sorted(children - kruntimes.phases().keys()):
-                        await kruntimes.create(task(child, "sleep 1"))
-                second = run_name("ci", name, "s1")
-                if second in kruntimes.executing() and children.isdisjoint(kruntimes.unfinished()):
-                    runtimed = kruntimes.runtimeds[kruntimes.executing()[second]]
-                    runtimed.executions[second].ends_at = cluster.api.now()
-                    runtimed.wake(second)
-            await cluster.run_for(1)
-            if not kruntimes.unfinished("WorkflowRun"):
-                break
-        assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+        await play_jobs_with_tasks(cluster, pods * slots + 2, spec_of_tasks)
+        assert cluster.kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("slots", [1, 2])
+async def test_a_step_on_an_unready_pod_lends_no_slot_to_the_tasks_of_other_jobs(slots):
+    async with virtual_cluster(pods=2, slots=slots) as cluster:
+        await cluster.kruntimes.create(workflow_run("other", j=job(1, 1)))
+        await cluster.settle()
+        (pod,) = cluster.kruntimes.executing().values()
+        await cluster.berth.set_ready(pod, "False")
+        assert await play_jobs_with_tasks(cluster, slots + 2) == {run_name("other", "j", "s1")}
+
+
+@pytest.mark.parametrize(
+    ("pods", "slots", "spec", "want"),
+    [
+        pytest.param(2, 1, {}, 1, id="the task can use the other Pod"),
+        pytest.param(2, 1, {"workspace": "ci-j0"}, 0, id="it has a workspace"),
+        pytest.param(2, 1, {"affinity": joins(term(a="b"))}, 0, id="it has a required affinity"),
+        pytest.param(2, 1, {"affinity": joins(term(a="b")), "runtime": "go"}, 1, id="it is of another pool"),
+        pytest.param(1, 2, {"workspace": "ci-j0"}, 1, id="both steps are on one Pod"),
+    ],
+)
+async def test_how_many_of_two_steps_pass_a_task(pods, slots, spec, want):
+    async with virtual_cluster(pods=pods, slots=slots) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", **{f"j{number}": job(2, 9) for number in range(3)}))
+        await cluster.run_for(1)
+        await cluster.kruntimes.create(task("task", "sleep 9", **spec))
+        await cluster.stop_berth()  # so that both steps still wait
+        await cluster.run_for(2)
+        cluster.berth.pump()
+        assert sum(bool(item.queued_as_of) for item in cluster.berth.service.state.items.values()) == want

@@ -89,6 +89,11 @@ class ParsedSpec:
         return (*self.required_anti, SESSION) if self.is_exclusive else self.required_anti
 
     @property
+    def may_be_tied(self) -> bool:
+        """See `Item.may_be_tied`."""
+        return bool(self.workspace_name or self.required_affinity)
+
+    @property
     def has_preferences(self) -> bool:
         """Whether the Run has a preferred term of affinity or of anti-affinity."""
         return bool(self.preferred_affinity or self.preferred_anti)

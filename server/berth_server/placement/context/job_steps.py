@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.kinds import Kinds
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND, Clock, ScheduleWakeup
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import SLOTS, Item, is_waiting
@@ -150,21 +151,30 @@ class JobSteps:
             self.expiries.cancel(uid)
         run = self._state.items.get(uid)
         if run is not None and run.job_slot != pod:
-            queued_as_of = self._turn_for(run) if pod and is_waiting(run) else 0
+            queued_as_of = self._turn_for(run, pod) if pod and is_waiting(run) else 0
             self._store(replace(run, job_slot=pod, queued_as_of=queued_as_of))
 
-    def _turn_for(self, step: Item) -> int:
+    def _turn_for(self, step: Item, pod: str) -> int:
         """Return the time as of which a job's next step is queued, or 0 for its own.
 
         The step keeps older jobs from beginning, so it takes their turn. Otherwise a steady queue of younger tasks
         would pass them all. But the step may need one of those tasks, which would never start if every job did that.
-        So it passes them only while another job's step waits behind them, and so lends them its slot.
+        So it passes them only while another job's step waits behind them, and so lends them a slot that they can use.
         """
         with_pod = (latest for latest in self._latest.values() if latest.pod)  # few, however many jobs wait to begin
-        if not any(run.job_slot and not run.queued_as_of for run in self._rivals_of(step, with_pod)):
+        lent_on = {run.job_slot for run in self._rivals_of(step, with_pod) if run.job_slot and not run.queued_as_of}
+        if pod not in lent_on and not self._can_tasks_use(step.pool, lent_on):
             return 0
         rivals = self._rivals_of(step, self._latest.values())
         return min((run.arrival - SECOND for run in rivals if not run.job_slot), default=0)
+
+    def _can_tasks_use(self, pool: PoolKey, names: Iterable[str]) -> bool:
+        """Whether one of these Pods is available, and no waiting task may be tied to another."""
+        state = self._state
+        pods = (state.candidate_named(pool, name) for name in names)
+        if not any(pod and not state.availability(pod) for pod in pods):
+            return False
+        return not any(not run.job and run.may_be_tied for run in state.waiting.of_pool(pool))
 
     def _rivals_of(self, step: Item, jobs: Iterable[_Latest]) -> Iterator[Item]:
         """Yield the pending steps of these jobs that have the step's pool and priority."""
