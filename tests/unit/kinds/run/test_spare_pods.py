@@ -131,3 +131,18 @@ async def test_spare_pods_and_the_profile(present, spec, custom, settings, want)
 @pytest.mark.parametrize(("custom", "want"), [([Cheap], ""), ([AnyPod], "7")], ids=["score", "filter"])
 async def test_only_a_custom_score_ends_the_sparing(custom, want):
     assert await empty_after(await stage(custom, *PODS, ended_session()), 8) == want
+
+
+async def test_a_session_is_remembered_if_it_is_listed_before_its_pool():
+    harness = await Harness(ended_session()).start()
+    for pod in PODS:
+        harness.put(pod)
+    assert await empty_after(harness, 8) == "7"
+
+
+async def test_the_score_chooses_among_the_pods_that_are_not_spare():
+    pods = [runtime_pod(f"p{number}", capacity={"runs": 4}) for number in range(4)]
+    tasks = [run(f"t{number}", on=pods[row]) for number, row in enumerate([0, 0, 1, 2, 2])]
+    harness = await Harness(*pods, ended_session(), *tasks, run("r")).start()
+    await harness.drive()
+    assert harness.placements()["ns/r"] == "ns/p1"
