@@ -419,3 +419,23 @@ async def test_how_many_of_two_steps_pass_a_task(pods, slots, spec, want):
         await cluster.run_for(2)
         cluster.berth.pump()
         assert sum(bool(item.queued_as_of) for item in cluster.berth.service.state.items.values()) == want
+
+
+@pytest.mark.parametrize(
+    ("waiting", "want"),
+    [
+        pytest.param(OTHER_JOB, 1, id="a rival"),
+        pytest.param(workflow_run("other", j=job(3, runtime="go")), 0, id="a job of another pool"),
+        pytest.param(labelled(OTHER_JOB, URGENT), 0, id="a job of another priority"),
+    ],
+)
+async def test_a_step_takes_only_the_turn_of_a_job_that_it_holds_up(waiting, want):
+    async with virtual_cluster(pods=1, slots=2) as cluster:
+        cluster.berth.put(URGENT_CLASS)
+        await cluster.kruntimes.create(workflow_run("ci", a=job(2, 9), b=job(2, 9)))
+        await cluster.run_for(1)
+        await cluster.kruntimes.create(waiting)
+        await cluster.stop_berth()
+        await cluster.run_for(2)
+        cluster.berth.pump()
+        assert sum(bool(item.queued_as_of) for item in cluster.berth.service.state.items.values()) == want

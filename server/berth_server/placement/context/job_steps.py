@@ -166,7 +166,7 @@ class JobSteps:
         if pod not in lent_on and not self._can_tasks_use(step.pool, lent_on):
             return 0
         rivals = self._rivals_of(step, self._latest.values())
-        return min((run.arrival - SECOND for run in rivals if not run.job_slot), default=0)
+        return min((run.arrival - SECOND for run in rivals if not run.job_slot and run is not step), default=0)
 
     def _can_tasks_use(self, pool: PoolKey, names: Iterable[str]) -> bool:
         """Whether one of these Pods is available, and no waiting task may be tied to another."""
