@@ -20,6 +20,7 @@ class Class(StrEnum):
     PULL_REQUEST = "pull requests"
     """A small Workflow that arrives just after another team's matrix."""
     SESSION = "sessions"
+    URGENT_SESSION = "urgent sessions"
     FUNCTION = "functions"
     CACHED_TASK = "tasks with a cache"
     FAULTY = "faulty Runs"
@@ -133,6 +134,7 @@ NAMED: Final = {
     "function-and-drain": Day(2, 4, {Class.FUNCTION: 25, Class.TASK: 30}, (Event(180, Incident.DRAIN, 2),), 300),
     "sessions-in-a-large-pool": Day(20, 8, {Class.TASK: 15, Class.LONG_TASK: 20, Class.SESSION: 15}),
     "sessions-and-a-team": Day(8, 1, {Class.TASK: 50, Class.SESSION: 120}, teams=1),
+    "urgent-sessions": Day(6, 4, {Class.TASK: 100, Class.URGENT_SESSION: 25}),
     "dead-zone": _tasks(40, Event(60, Incident.DEAD_NODE, 2, seconds=30), Event(65, Class.BACKLOG, 30)),
 }
 

@@ -4,7 +4,7 @@ from collections import deque
 from typing import Final
 
 from benchmarks.days.days import Class
-from benchmarks.days.work import WORKFLOWS, Work
+from benchmarks.days.work import SESSIONS, WORKFLOWS, Work
 from testkit.kruntimes import manifests, statuses
 from testkit.kruntimes.controller import WORKSPACE, phase_of
 from testkit.kruntimes.played import Kruntimes
@@ -61,7 +61,7 @@ class Users:
         """Record the result if there is one, and return whether the work is still open."""
         is_workflow = work.class_ in WORKFLOWS
         phase = phase_of(self._kruntimes.cache.all("WorkflowRun" if is_workflow else "Run")[work.name])
-        if work.class_ is Class.SESSION and phase in ("Pending", "Scheduled"):
+        if work.class_ in SESSIONS and phase in ("Pending", "Scheduled"):
             return await self._ask_again(work, now)
 
         has_ended = phase in statuses.ENDED

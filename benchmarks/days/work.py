@@ -16,8 +16,9 @@ URGENT: Final = "urgent"
 BUILD_STEP: Final = "s1"
 """The step that follows a job's checkout."""
 WORKFLOWS: Final = (Class.WORKFLOW, Class.URGENT_WORKFLOW, Class.MATRIX, Class.PULL_REQUEST)
+SESSIONS: Final = (Class.SESSION, Class.URGENT_SESSION)
 
-_MEAN_SECONDS: Final = {Class.LONG_TASK: 240, Class.SESSION: 240, Class.BACKLOG: 20, Class.CACHED_TASK: 10}
+_MEAN_SECONDS: Final = {Class.BACKLOG: 20, Class.CACHED_TASK: 10} | dict.fromkeys((Class.LONG_TASK, *SESSIONS), 240)
 _USUAL_SECONDS: Final = 25
 _LARGE_POOL_SLOTS: Final = 24
 """In a pool with more slots, steps and short tasks last longer, so that its day does not take too long to play."""
@@ -82,14 +83,21 @@ class _Drawer:
 
     def _one(self, class_: Class, jobs: int = 1) -> Work:
         name = f"{class_.name.lower().replace('_', '-')}-{next(self._numbers)}"
-        if class_ is Class.SESSION:  # the SDKs set no labels
-            seconds = self._seconds(class_)
-            return Work(class_, manifests.session(name, lease_seconds=seconds), seconds, seconds * self._day.slots)
+        if class_ in SESSIONS:
+            return self._session(class_, name)
         if class_ is Class.FUNCTION:
             return Work(class_, self._function(name), self._day.seconds, self._day.seconds)
         work = self._workflow(class_, name, jobs) if class_ in WORKFLOWS else self._task(class_, name)
         work.manifest = manifests.labelled(work.manifest, self._labels(class_))
         return work
+
+    def _session(self, class_: Class, name: str) -> Work:
+        """The SDKs set no labels, unless they are wrapped as in examples/sandboxes.py."""
+        seconds = self._seconds(class_)
+        manifest = manifests.session(name, lease_seconds=seconds)
+        if class_ is Class.URGENT_SESSION:
+            manifest = manifests.labelled(manifest, self._labels(class_))
+        return Work(class_, manifest, seconds, seconds * self._day.slots)
 
     def _function(self, name: str) -> JSON:
         """Every other function has a workspace, for example for its model."""
@@ -137,6 +145,6 @@ class _Drawer:
         elif self._day.teams:
             is_sweep = class_ in (Class.BACKLOG, Class.FAULTY)
             labels[TEAM_LABEL] = f"team-{0 if is_sweep else self._rng.randrange(self._day.teams)}"
-        if class_ in (Class.URGENT_TASK, Class.URGENT_WORKFLOW):
+        if class_ in (Class.URGENT_TASK, Class.URGENT_WORKFLOW, Class.URGENT_SESSION):
             labels["berth.dev/priority-class"] = URGENT
         return labels

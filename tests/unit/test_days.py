@@ -28,7 +28,8 @@ def test_a_small_day_counts_each_task_and_the_drain():
 def test_the_seeds_draw_every_class_and_incident():
     days = [day_named(seed) for seed in SEEDS]
     drawn = {name for day in days for name in (*day.loads, *(event.what for event in day.events))}
-    assert drawn == {*Class, *Incident} - {Incident.CORDON, Incident.BROKEN_ROLLOUT, Incident.DEAD_NODE}
+    only_named = {Class.URGENT_SESSION, Incident.CORDON, Incident.BROKEN_ROLLOUT, Incident.DEAD_NODE}
+    assert drawn == {*Class, *Incident} - only_named
 
 
 @pytest.mark.costly
