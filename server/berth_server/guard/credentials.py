@@ -34,7 +34,7 @@ _FIX: Final = "Upgrade or sync the release, which creates the Secret, the webhoo
 Watch = Callable[[], Coroutine[None, None, None]]
 
 
-class Credentials:
+class CredentialKeeper:
     """Writes only what it has just read from the Secret, or has stored there."""
 
     def __init__(self, connection: Connection, settings: GuardSettings, log: Log) -> None:

@@ -31,7 +31,7 @@ class Progress(Enum):
 
 
 @read_only
-class Job:
+class WorkflowJob:
     """A job that its WorkflowRun has not ended."""
 
     steps: tuple[str, ...] = field(default=(), metadata=PSEUDONYM)
@@ -53,7 +53,7 @@ class Job:
 class Workflow:
     """A WorkflowRun as last observed. Of one that has ended, only that fact is kept."""
 
-    jobs: Mapping[str, Job] = field(default_factory=dict, metadata=PSEUDONYM)
+    jobs: Mapping[str, WorkflowJob] = field(default_factory=dict, metadata=PSEUDONYM)
     """The unfinished jobs, by their keys."""
     has_ended: bool = False
     """Whether it creates no further Run."""
@@ -64,7 +64,7 @@ class Workflow:
     """Those that its steps inherit."""
 
 
-def progress(job: Job | None, step: str = "", phase: str = "", *, was_assigned: bool = False) -> Progress:
+def progress(job: WorkflowJob | None, step: str = "", phase: str = "", *, was_assigned: bool = False) -> Progress:
     """Say how far a job is. `step` and `phase` are those of its latest Run, which shows news before the status does.
 
     The job's own phase cannot tell: it is Running while the first step still waits, and stays so after a cancellation.
@@ -84,12 +84,12 @@ def workflow_key(run: Item) -> RelatedKey:
     return run.kind, WORKFLOW_RUN, run.namespace, run.workflow.partition("/")[2]
 
 
-def job_in(workflow: Related | None, key: str) -> Job | None:
+def job_in(workflow: Related | None, key: str) -> WorkflowJob | None:
     """Return the job with this key, unless it has ended or its WorkflowRun is unknown."""
     return None if workflow is None else workflow.value.jobs.get(key)
 
 
-def job_of(run: Item, related: Mapping[RelatedKey, Related]) -> Job | None:
+def job_of(run: Item, related: Mapping[RelatedKey, Related]) -> WorkflowJob | None:
     """Return the unfinished job of which the Run is a step, if there is one."""
     return job_in(related.get(workflow_key(run)), run.job) if run.job else None
 

@@ -133,7 +133,7 @@ class PlacementContext:
 
     def rights_to_kept_room(self, item: Item) -> tuple[bool, bool]:
         """Whether the member is a recipient, and whether a replacement. One that has joined since is neither."""
-        return self._state.kept_places.is_recipient(item.uid), self._state.kept_places.is_replacement(item.uid)
+        return self._state.kept_places.is_recipient(item.uid), self._state.kept_places.passes_standings(item.uid)
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""

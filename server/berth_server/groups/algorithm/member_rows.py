@@ -71,7 +71,7 @@ def access_of(cycle: Cycle) -> Hashable:
     """Return what decides on an item's free capacity and on its fixed filters, apart from its run time."""
     item = cycle.item
     view = cycle.view
-    rights = view.is_recipient, view.is_replacement
+    rights = view.is_recipient, view.passes_standings
     return (
         _fixed_inputs(cycle),
         view.rank_among_kept_places(item),

@@ -10,7 +10,7 @@ from typing import Final
 
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, WorkloadState
 from berth_server.objects.item import Item, is_waiting
-from berth_server.objects.jobs import WORKFLOW_RUN, Job, Progress, job_name, progress
+from berth_server.objects.jobs import WORKFLOW_RUN, Progress, WorkflowJob, job_name, progress
 from berth_server.objects.plural import counted, joined
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
@@ -28,7 +28,7 @@ class WorkflowJobs:
     def __init__(self, state: ClusterState, request: ExplainPendingRequest) -> None:
         self._state = state
         self._request = request
-        self._jobs: dict[str, Job] = {}
+        self._jobs: dict[str, WorkflowJob] = {}
         self._paths: dict[str, str] = {}
         """The names under which the jobs are shown, by their keys."""
         self.titles: set[str] = set()
@@ -105,5 +105,5 @@ class WorkflowJobs:
                 yield _NEEDS_RUN, name
 
 
-def _progress_of(job: Job, latest: Item | None) -> Progress:
+def _progress_of(job: WorkflowJob, latest: Item | None) -> Progress:
     return progress(job, latest.step, latest.phase) if latest else progress(job)

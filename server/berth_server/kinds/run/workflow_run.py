@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from berth_server.kinds.run.objects import JobStatus, RunOwner, StepStatus, WorkflowRun, WorkflowStatus
-from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Job, Workflow
+from berth_server.kinds.run.objects import RunOwner, StepStatus, WorkflowJobStatus, WorkflowRun, WorkflowStatus
+from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Workflow, WorkflowJob
 
 _UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
 _JOB_LABEL: Final = "kruntimes.io/workflow-job"
@@ -28,10 +28,10 @@ def workflow_of(resource: WorkflowRun, inherited_labels: Collection[str] = ()) -
     return Workflow(jobs, caller=caller.name or "", caller_uid=caller.uid or "", labels=labels)
 
 
-def _job_of(job: JobStatus, uid: str) -> Job:
+def _job_of(job: WorkflowJobStatus, uid: str) -> WorkflowJob:
     steps = dict(_steps_with_runs(job))
     needs = tuple(f"{uid}/{name}" for name in job.pre or ())
-    return Job(
+    return WorkflowJob(
         steps=tuple(steps),
         has_finished_step=any(step.phase == "Succeeded" for step in steps.values()),
         runs=tuple(step.run_name for step in steps.values() if step.run_name),
@@ -40,7 +40,7 @@ def _job_of(job: JobStatus, uid: str) -> Job:
     )
 
 
-def _steps_with_runs(job: JobStatus) -> Iterator[tuple[str, StepStatus]]:
+def _steps_with_runs(job: WorkflowJobStatus) -> Iterator[tuple[str, StepStatus]]:
     """Yield each step that gets a Run, with its full name. An Action has a Run for each of its own steps."""
     for step in job.steps or ():
         if step.action_steps:

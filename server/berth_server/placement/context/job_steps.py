@@ -15,7 +15,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND, Clock, ScheduleWakeup
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import SLOTS, Item, is_waiting
-from berth_server.objects.jobs import WORKFLOW_RUN, Job, Progress, job_of, progress, workflow_key, workflow_uid
+from berth_server.objects.jobs import WORKFLOW_RUN, Progress, WorkflowJob, job_of, progress, workflow_key, workflow_uid
 from berth_server.objects.priority_classes import PRIORITY_LABEL, NamedPriority
 from berth_server.objects.related import Related
 from berth_server.placement.context.priorities import with_priority
@@ -79,7 +79,7 @@ class JobSteps:
         if before is None or before.value.labels != after.value.labels:
             self._pass_on_labels(after, _DEEPEST_CALL)
 
-    def _catch_up(self, workflow: Related, key: str, job: Job) -> None:
+    def _catch_up(self, workflow: Related, key: str, job: WorkflowJob) -> None:
         named = (self._state.item_uids.get((workflow.near.kind, workflow.namespace, name)) for name in job.runs)
         for uid in filter(None, named):
             self._follow(uid)
@@ -138,7 +138,7 @@ class JobSteps:
         if known.run_uid != latest.run_uid:
             self._set_slot(known.run_uid, "")
 
-    def _keeps_slot(self, job: Job, uid: str) -> bool:
+    def _keeps_slot(self, job: WorkflowJob, uid: str) -> bool:
         run = self._state.items.get(uid)
         if run is None or run.group is not None or not (run.succeeded or is_waiting(run)):
             return False
