@@ -69,7 +69,8 @@ async def test_a_crd_comes_and_goes(bare_cluster, tmp_path):
     config = Config(groups=GroupsConfig("v1alpha2", "off"))
     async with admin(bare_cluster) as api, serving(bare_cluster.kubeconfig(), config=config) as berth:
         views, namespace = berth.service.ingest.watch_caches, await api.new_namespace()
-        assert {kind for kind, view in views.items() if view.absent} == {"Run", "PersistentWorkspace", "PodGroup"}
+        absent = {kind for kind, view in views.items() if view.absent}
+        assert absent == {"Run", "PersistentWorkspace", "WorkflowRun", "PodGroup"}
         for _ in range(2):
             await asyncio.to_thread(install_released_crd, bare_cluster, tmp_path)
             await api.create(run_manifest(namespace, "a"))
@@ -82,7 +83,7 @@ async def test_a_crd_comes_and_goes(bare_cluster, tmp_path):
             "runs.kruntimes.io is available now",
         )
         lines = [line for line, _ in berth.log.lines]
-        assert [line for line in lines if "runs.kruntimes.io" in line] == [gone, back, gone, back, gone]
+        assert [line for line in lines if line.startswith("runs.kruntimes.io")] == [gone, back, gone, back, gone]
         assert sum("persistentworkspaces" in line for line in lines) == 1
         assert berth.service.ingest.age("PersistentWorkspace") < 30
 

@@ -101,10 +101,10 @@ async def staged(chart, cluster, folder, **environment):
             pods = [await add_runtime_pod(api, name) for name in ("python-1", "python-2")]
             port = free_port()
             gateway = install_gateway(cluster, folder, port, BERTH_SERVER=f"127.0.0.1:{service.port}", **environment)
-            gateway.start()
-            stack.callback(gateway.kill)
-            await until_logged(gateway, "Uvicorn running")
             async with kruntimes.beating(api, pods), aiohttp.ClientSession(f"http://127.0.0.1:{port}") as http:
+                gateway.start()
+                stack.callback(gateway.kill)
+                await until_logged(gateway, "Uvicorn running")
                 yield Stage(api, replicas, gateway, http)
 
 

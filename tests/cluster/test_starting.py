@@ -105,7 +105,7 @@ async def test_a_required_kind_that_is_not_there_yet(bare_cluster: Cluster) -> N
         line = "the API server has no runs.kruntimes.io of kruntimes.io/v1alpha1: waiting until its CRD is installed"
         await until(lambda: bool(said(berth, line)), "it says so")
         await asyncio.sleep(1)
-        assert said(berth, "runs.kruntimes.io") == [line]
+        assert [text for text in said(berth, "runs.kruntimes.io") if "workflowruns" not in text] == [line]
         assert not berth.service.ingest.synced
         install(bare_cluster, CRDS / "runs.yaml")
         await asyncio.wait_for(started, 60)

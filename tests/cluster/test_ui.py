@@ -54,7 +54,7 @@ async def test_a_snapshot_with_the_rights_of_one_namespace(new_cluster):
     async with admin(cluster) as api:
         await api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": own}})
         other = await api.new_namespace()
-        await add_pod(api, own, "own-pod", {"runs": 1})
+        pod = await add_pod(api, own, "own-pod", {"runs": 1})
         await api.create(run_manifest(own, "mine"))
         await api.create(run_manifest(other, "theirs"))
     kubeconfig = kubeconfig_of(cluster, in_shop=["pods", "runs"])
@@ -80,7 +80,8 @@ async def test_a_snapshot_with_the_rights_of_one_namespace(new_cluster):
             assert sorted(browser.texts("#runs .subject")) == [f"{own}/mine", f"{own}/new"]
             assert browser.errors() == []
 
-    await asyncio.to_thread(visit)
+    async with admin(cluster) as api, beating(api, [pod]):
+        await asyncio.to_thread(visit)
 
 
 async def test_a_tenant_sees_its_namespace_over_tls_and_learns_what_is_hidden(shared_cluster, tmp_path):

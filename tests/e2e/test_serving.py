@@ -28,7 +28,7 @@ async def test_a_port_and_a_socket_serve_the_same(sockets: Path) -> None:
         for address in server.listen:
             async with Client(address) as client:
                 answers.append(await client.server_info())
-        assert [answer.counts["runs"] for answer in answers] == [77, 77]
+        assert [answer.counts["runs"] for answer in answers] == [79, 79]
         assert len({answer.instance for answer in answers}) == 1
         assert stat.S_IMODE(path.stat().st_mode) == 0o660
 
