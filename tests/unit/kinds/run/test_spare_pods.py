@@ -6,6 +6,7 @@ from berth.plugins import Filter, Reads, Score
 from berth_server.config.file import Config
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
+from berth_server.framework.score_overrides import last_resorts
 from testkit.builders import ago, joins, node_for_runs, run, runtime_pod, step_of_job, term, workflow_of_job
 from testkit.explaining.asking import explain
 from testkit.harness import Harness
@@ -97,6 +98,17 @@ async def test_a_pod_with_a_lasting_run_is_not_spare(mode):
     tasks = [run(f"t{number}", on=PODS[number]) for number in range(3)]
     harness = await Harness(*PODS[:4], ended_session(), *tasks, run("f", on=PODS[3], **mode), run("r")).start()
     assert "p2 is left for sessions, so it is used last." in str(await explain(harness))
+
+
+@pytest.mark.parametrize(("name", "want"), [("f", "p3"), ("g", "p2")], ids=["the function itself", "another"])
+async def test_a_placed_function_does_not_count_against_itself(name, want):
+    tasks = [run(f"t{number}", on=PODS[number]) for number in range(4)]
+    harness = await Harness(*PODS[:4], *tasks, run("f", on=PODS[3], **FUNCTION), run("g", **FUNCTION)).start()
+    reader = harness.service.reader
+    (item,) = (item for item in reader.state.items.values() if item.name == name)
+    cycle = reader.new_cycle(item)
+    (spare,) = last_resorts(cycle)
+    assert [cycle.view.columns.names[row] for row in spare.counts.nonzero()[0]] == [want]
 
 
 class Cheap(Score):
