@@ -29,7 +29,7 @@ DEFECTS = {
     "a Run was seen": (first_use.is_unused, " or related(USE, run.namespace, workspace.name)", "", 108),
     "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 1),
     "another Run's move": (first_use.is_unused, "workspace.first_run != run.uid or ", "", 1),
-    "a bind may land": (first_use.is_unused, " or not has_left_pod", "", 58),
+    "a bind may land": (first_use.is_unused, " or not has_left_pod", "", 3001),
     "an unknown job": (first_use.is_unused, "job is not None and", "job is None or", 184),
     "a later step": (jobs.progress, " or position > 0", "", 146),
     "an unmarked stay": (workspace_placement._filter_by_movable_workspace, " or needs_mark", "", 94),
