@@ -163,10 +163,13 @@ class JobSteps:
         """
         with_pod = (latest for latest in self._latest.values() if latest.pod)  # few, however many jobs wait to begin
         lent_on = {run.job_slot for run in self._rivals_of(step, with_pod) if run.job_slot and not run.queued_as_of}
-        if pod not in lent_on and not self._can_tasks_use(step.pool, lent_on):
+        if not lent_on:
             return 0
         rivals = self._rivals_of(step, self._latest.values())
-        return min((run.arrival - SECOND for run in rivals if not run.job_slot and run is not step), default=0)
+        turn = min((run.arrival - SECOND for run in rivals if not run.job_slot and run is not step), default=0)
+        if not turn or pod in lent_on:
+            return turn
+        return turn if self._can_tasks_use(step.pool, lent_on) else 0  # last, because it reads the pool's backlog
 
     def _can_tasks_use(self, pool: PoolKey, names: Iterable[str]) -> bool:
         """Whether one of these Pods is available, and no waiting task may be tied to another."""
