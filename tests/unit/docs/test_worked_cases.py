@@ -17,6 +17,7 @@ from testkit.kruntimes.virtual import virtual_cluster
 from testkit.kruntimes.virtual_guard import VirtualGuard, as_replica
 from testkit.kruntimes.workflows import run_name
 from testkit.paths import ROOT
+from testkit.queueing.shares import priority_class
 
 
 def rows_of(page, *head):
@@ -66,8 +67,7 @@ async def test_the_order_of_the_queue():
     options = {"config": Config(share_by=TEAM_LABEL), "kinds": Kinds([run_kind(share_by=TEAM_LABEL)])}
     async with virtual_cluster(pods=1, slots=4, **options) as cluster:
         for value in (0, 1000):
-            kind = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
-            cluster.berth.put(kind | {"metadata": {"name": f"p{value}"}, "value": value})
+            cluster.berth.put(priority_class(f"p{value}", value))
         for number, seconds in enumerate((600, 600, 600, 8)):
             await cluster.kruntimes.create(labelled(task(f"old-{number}", f"sleep {seconds}"), {TEAM_LABEL: "red"}))
         for name, team, priority, _, _ in rows:

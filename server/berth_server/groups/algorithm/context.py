@@ -132,7 +132,7 @@ class PlacementContext:
         return bool(has_kept_place or candidates_that_refused(item, self._refusals))
 
     def rights_to_kept_room(self, item: Item) -> tuple[bool, bool]:
-        """Whether the member is a recipient, and whether a replacement. One that has joined since is neither."""
+        """Whether the member is a recipient, and whether it passes standings. Neither holds if it has joined since."""
         return self._state.kept_places.is_recipient(item.uid), self._state.kept_places.passes_standings(item.uid)
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
