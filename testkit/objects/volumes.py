@@ -35,6 +35,17 @@ def waiting_claim(
     }
 
 
+def ephemeral() -> list[Json]:
+    """Build the `volumes` of a Pod that has one generic ephemeral volume."""
+    return [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": waiting_claim("")["spec"]}}}]
+
+
+def ephemeral_claim(pod: str) -> Json:
+    """Build the claim that the controller manager makes for the `ephemeral` volume of a Pod."""
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": pod, "uid": f"ns/{pod}", "controller": True}
+    return merge_patch(waiting_claim(f"{pod}-data"), {"metadata": {"ownerReferences": [owner]}})
+
+
 def free_volume(
     name: str,
     size: str = "1Gi",

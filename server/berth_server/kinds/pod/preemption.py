@@ -19,8 +19,10 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
+from berth_server.kinds.pod.plugins.volume_binding import VolumeBinding
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import POD
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
@@ -53,6 +55,12 @@ def is_replaced_at_once(item: Item) -> bool:
     is_replica = any(owner.startswith(("ReplicaSet/", "ReplicationController/")) for owner in item.owners)
     may_need_new_claims = needs.resource_claims or needs.ephemeral
     return is_replica and not may_need_new_claims
+
+
+def orders_own_volume(item: Item, assumed: Assumptions) -> bool:
+    """Whether a reserved Pod gets a volume that lasts as long as the Pod, which is a generic ephemeral volume."""
+    claim_names = {each.claim[1] for each in assumed if each.plugin == VolumeBinding.NAME}
+    return bool(claim_names) and any(use.name in claim_names for use in needs_of(item).ephemeral)
 
 
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:

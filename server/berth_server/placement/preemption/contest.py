@@ -43,6 +43,7 @@ from berth_server.placement.cycle.other_schedulers import (
 )
 from berth_server.placement.preemption.search.filter_summaries import possible_rows
 from berth_server.placement.preemption.search.result import Preemption
+from berth_server.placement.preemption.search.units import place_name_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
@@ -79,7 +80,7 @@ class Contest:
 
     def allows(self, victim: Item) -> bool:
         """Whether the next plan may evict an item."""
-        if victim.assigned_name in self._avoided_candidate_names or victim.uid in self._spared_victim_uids:
+        if place_name_of(victim) in self._avoided_candidate_names or victim.uid in self._spared_victim_uids:
             return False
         # Lost places are looked up only once a plan has needed one.
         if self.lost_place_paused_until and paused_until(self._reader.state, victim):
@@ -374,5 +375,5 @@ def lost_place(candidate: Candidate, until: int) -> Related:
 def paused_until(state: ClusterState, victim: Item) -> int | None:
     """Return when preemption may go on where an item runs, or None if it is not paused."""
     # A related object's key is (kind of item, kind of object, namespace, name).
-    pause = state.related.get((victim.kind, _LOST_PLACE, victim.pool.namespace, victim.assigned_name))
+    pause = state.related.get((victim.kind, _LOST_PLACE, victim.pool.namespace, place_name_of(victim)))
     return None if pause is None else pause.value

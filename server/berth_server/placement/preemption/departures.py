@@ -17,7 +17,7 @@ from typing import Final
 
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen, Mutable
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
@@ -103,7 +103,7 @@ class Departures:
 
     def _forget_unless_still_leaving(self, before: Item, after: Item | None) -> None:
         """Forget an item that has freed its capacity, or whose deletion was undone."""
-        is_still_there = after is not None and after.uses_capacity and after.assigned_name == before.assigned_name
+        is_still_there = after is not None and has_stayed(before, after)
         is_deletion_undone = is_still_there and before.terminating
         if not is_still_there or is_deletion_undone:
             self._forget(before.uid)
@@ -152,3 +152,10 @@ class Departures:
                 if is_status_unchanged or now < charge.evicted_at + BUDGET_LAG_SECONDS:
                     spent[budget.uid, budget.version] += charged.evictions
         return spent
+
+
+def has_stayed(before: Item, now: Item) -> bool:
+    """Whether a victim has neither ended nor been unassigned. One that waited for its volume may be bound by now."""
+    if not before.assigned:
+        return is_waiting(now) or now.uses_capacity
+    return now.uses_capacity and now.assigned_name == before.assigned_name

@@ -30,7 +30,7 @@ from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption import marks
-from berth_server.placement.preemption.departures import BudgetCharge, Departures
+from berth_server.placement.preemption.departures import BudgetCharge, Departures, has_stayed
 from berth_server.placement.preemption.ongoing import Eviction, EvictionCause
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
 from berth_server.placement.writes.reconciler import RETRY_LIMIT
@@ -277,10 +277,9 @@ class Evictor:
     def _find_running_victim(self, eviction: Eviction, uid: str) -> Item | None:
         """Return the current version of a victim, or None if it no longer needs to be evicted."""
         item = self._reader.state.items.get(uid)
-        if item is None or not item.uses_capacity or item.terminating:
+        if item is None or item.terminating:
             return None
-        is_where_chosen = item.assigned_name == eviction.remaining[uid].assigned_name
-        return item if is_where_chosen else None
+        return item if has_stayed(eviction.remaining[uid], item) else None
 
     def _pop_victim(self, eviction: Eviction, uid: str) -> Item:
         """Take a victim that needs no further write out of the eviction, and return it."""

@@ -21,7 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, job_of
 from berth_server.placement.preemption.search.result import BudgetUse, NoPreemption, Preemption
-from berth_server.placement.preemption.search.units import stoppage_of
+from berth_server.placement.preemption.search.units import place_name_of, stoppage_of
 from berth_server.state.cluster import ClusterState
 
 NO_BUDGETS: Final = "PodDisruptionBudget (cannot list poddisruptionbudgets)"
@@ -149,7 +149,7 @@ def _victim(state: ClusterState, item: Item, unit: str) -> Victim:
     """Describe an item. `unit` names the group with which it is evicted, such as "PodGroup/train", or is empty."""
     priority = state.groups.priority_of(item)
     owner = controller_name(item) if item.owners else ""
-    return Victim(item.namespace, item.name, item.kind, item.uid, item.assigned_name, priority, unit, owner)
+    return Victim(item.namespace, item.name, item.kind, item.uid, place_name_of(item), priority, unit, owner)
 
 
 def _by_name(victim: Victim) -> tuple[str, str]:

@@ -78,11 +78,11 @@ class Validator(Frozen):
     def yielding_reservations(self, plan: Preemption) -> list[Reservation]:
         """Return the reservations that must give way to a plan: those of callers, and those that wait for claims.
 
-        The plan lists their items in `awaited`, beside the terminating items, which are assigned.
+        The plan lists their items in `awaited`, beside those that are terminating or are the victims of another plan.
         """
         reservations = []
         for item in plan.awaited:
-            if item.assigned:
+            if item.assigned or self.departures.is_leaving(item.uid):
                 continue
             reservation = self.reservations.of_item(item.uid)
             if reservation is None:
@@ -252,23 +252,23 @@ class Validator(Frozen):
 
     def _is_still_evictable(self, unit: Unit, preemptor_priority: int, *, may_have_evicted: bool) -> bool:
         """Whether a victim unit may still be evicted as chosen: same items, same candidates, and a lower priority."""
-        for chosen in unit.items:
-            current = self.reader.state.items.get(chosen.uid)
-            if current is None or not current.uses_capacity or current.terminating:
+        state = self.reader.state
+        for chosen, candidate in zip(unit.items, unit.candidates, strict=True):
+            current = state.items.get(chosen.uid)
+            if current is None or seat_of(state, current) is None or current.terminating:
                 if may_have_evicted:
                     continue  # this preemption may have removed it
                 return False
-            if not self._is_same_victim(current, chosen, unit, preemptor_priority):
+            has_moved = current.assigned_name != chosen.assigned_name and seat_of(state, current) != candidate
+            if has_moved or not self._is_same_victim(current, unit, preemptor_priority):
                 return False
         return not self._has_new_member(unit)
 
-    def _is_same_victim(self, current: Item, chosen: Item, unit: Unit, preemptor_priority: int) -> bool:
-        """Whether the `current` version of a running victim is as evictable as the version that was `chosen`."""
+    def _is_same_victim(self, current: Item, unit: Unit, preemptor_priority: int) -> bool:
+        """Whether the `current` version of a victim is as evictable as the version that was chosen."""
         state = self.reader.state
         if _uid_of(disruption_root(state, current)) != _uid_of(unit.group):
             return False  # it belongs to another unit now
-        if current.assigned_name != chosen.assigned_name:
-            return False
         if state.groups.priority_of(current) >= preemptor_priority:
             return False
         return self.reader.kind(current).eligibility.can_evict(current)

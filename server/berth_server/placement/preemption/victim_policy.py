@@ -18,6 +18,7 @@ from berth_server.kinds.pod.preemption import (
     affected_keys,
     blocking_keys,
     blocking_nodes,
+    orders_own_volume,
 )
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
@@ -94,6 +95,7 @@ class VictimPolicy:
         # A kubelet grants a resize without regard to reservations, so ending one would not help a resize.
         self._revocable: Mapping[str, Reservation] = {} if is_for_resize else in_flight.revocable
         """The reservations of callers that a plan may end, by the item's UID."""
+        self._tied = set[str]() if is_for_resize else self._uids_tied_by_volume()
 
     def rules(self) -> VictimRules:
         """Return the policy in the form that the search takes."""
@@ -106,15 +108,29 @@ class VictimPolicy:
             affected_filters=AFFECTED_FILTERS,
             can_evict=self._can_evict,
             can_await=self._can_await,
+            tied=self._tied,
             hard_budgets=self._config.hard_budgets,
             in_flight=replace(self._in_flight, evicting=leaving, revocable=self._revocable),
         )
 
+    def _uids_tied_by_volume(self) -> set[str]:
+        """Return the reserved Pods that must be deleted to give way, because their ephemeral volume is ordered.
+
+        If such a Pod only lost its reservation, its volume would use the storage of the Node that the preemptor takes,
+        and the Pod could run nowhere else. A group of mode `all` is not worth evicting for that, and so is left out.
+        """
+        return {
+            uid
+            for uid, reservation in self._in_flight.pre_binding.items()
+            if orders_own_volume(reservation.item, reservation.pre_bound)
+            and disruption_root(self._state, reservation.item) is None
+        }
+
     def _uids_giving_way(self) -> set[str]:
-        """Return the reserved items of lower priority that still wait for their claims. They count as leaving."""
+        """Return the other items of lower priority that still wait for their claims. They count as leaving."""
         state = self._state
         uids = set()
-        for uid in self._in_flight.pre_binding:
+        for uid in self._in_flight.pre_binding.keys() - self._tied:
             if state.groups.priority_of(state.items[uid]) < self._preemptor_priority:
                 uids.add(uid)
         return uids

@@ -1,5 +1,6 @@
 """The result of planning for a preemptor: a `Preemption`, or why there is none."""
 
+from collections.abc import Container
 from dataclasses import replace
 from enum import Enum
 from itertools import compress
@@ -53,21 +54,21 @@ class Preemption(Frozen):
         """The items of all victim units."""
         return [item for unit in self.victims for item in unit.items]
 
-    def sparing_reserved(self) -> "Preemption":
-        """Return the plan with the victims that are only reserved moved to `awaited`.
+    def sparing_reserved(self, revocable: Container[str]) -> "Preemption":
+        """Return the plan with the victims that callers have reserved, whose UIDs are `revocable`, moved to `awaited`.
 
         The search treats a caller's reserved item as if it ran. But it only loses its reservation, and is not evicted.
         """
-        reserved = tuple(item for item in self.items if not item.assigned)
+        reserved = tuple(item for item in self.items if not item.assigned and item.uid in revocable)
         if not reserved:
             return self
         victims = []
         for unit in self.victims:
-            is_assigned = [item.assigned for item in unit.items]
-            if any(is_assigned):
-                items = tuple(compress(unit.items, is_assigned))
-                candidates = tuple(compress(unit.candidates, is_assigned))
-                gangs = tuple(compress(unit.gangs, is_assigned))
+            is_evicted = [item.assigned or item.uid not in revocable for item in unit.items]
+            if any(is_evicted):
+                items = tuple(compress(unit.items, is_evicted))
+                candidates = tuple(compress(unit.candidates, is_evicted))
+                gangs = tuple(compress(unit.gangs, is_evicted))
                 victims.append(structs.replace(unit, items=items, candidates=candidates, gangs=gangs))
         return replace(self, victims=tuple(victims), awaited=(*self.awaited, *reserved))
 
