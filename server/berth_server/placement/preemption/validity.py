@@ -259,7 +259,10 @@ class Validator(Frozen):
                 if may_have_evicted:
                     continue  # this preemption may have removed it
                 return False
-            has_moved = current.assigned_name != chosen.assigned_name and seat_of(state, current) != candidate
+            if chosen.assigned:
+                has_moved = current.assigned_name != chosen.assigned_name
+            else:
+                has_moved = seat_of(state, current) != candidate
             if has_moved or not self._is_same_victim(current, unit, preemptor_priority):
                 return False
         return not self._has_new_member(unit)

@@ -118,12 +118,14 @@ class VictimPolicy:
 
         If such a Pod only lost its reservation, its volume would use the storage of the Node that the preemptor takes,
         and the Pod could run nowhere else. A group of mode `all` is not worth evicting for that, and so is left out.
+        So is a Pod that may not be evicted: it still gives way, and does not keep the preemptor off its Node.
         """
         return {
             uid
             for uid, reservation in self._in_flight.pre_binding.items()
             if orders_own_volume(reservation.item, reservation.pre_bound)
             and disruption_root(self._state, reservation.item) is None
+            and self._can_evict(self._state.items[uid])
         }
 
     def _uids_giving_way(self) -> set[str]:
@@ -146,7 +148,10 @@ class VictimPolicy:
             return False
         if self._in_flight.protects(item):
             return False  # for example, the API server has lately refused to evict it
-        if item.grace_seconds > self._limits.max_seconds or not self._limits.allows(item):
+        if item.grace_seconds > self._limits.max_seconds:
+            return False
+        # A revoked reservation frees its place at once, so no other scheduler can take that first.
+        if item.uid not in self._revocable and not self._limits.allows(item):
             return False
         # The search compares a member by its PodGroup's priority. If the group states none, the member's own must be
         # lower than the preemptor's too.

@@ -2,10 +2,15 @@
 
 import pytest
 
-from berth_server.api.ports import ThrottledError
+from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.api.preemption import PreviewRequest
+from testkit.builders import ago
+from testkit.calls.holders import hold_on
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.objects.volumes import (
+    CLAIM,
+    HOSTNAME,
+    SELECTED_NODE,
     STATIC,
     complete,
     ephemeral,
@@ -15,12 +20,14 @@ from testkit.objects.volumes import (
     waiting_claim,
 )
 from testkit.pods import budget_json, class_json, named, node_json, node_of, pod_json
+from testkit.victims.other_schedulers import rival
 from testkit.victims.preempting import ALL, Preempting
 
 NODE = node_json("n1", cpu="2")
 DYNAMIC = class_json()
 URGENT = pod_json("urgent", cpu="2", priority=1000)
 THROTTLED = ThrottledError("429", retry_after=1)
+DENIED = RefusedError("denied by a webhook", code=403, reason="Forbidden")
 
 
 def scratch(name="low", build=pod_json, **spec):
@@ -64,6 +71,11 @@ async def waiting_for_volumes(*things, **settings):
             id="a member of a gang that is evicted whole",
         ),
         pytest.param(
+            [DYNAMIC, pod_group("g", 2), *scratch(build=member_pod, cpu="1"), member_pod("launcher")],
+            [],
+            id="a member of a gang whose other member gives way",
+        ),
+        pytest.param(
             [DYNAMIC, waiting_claim("db"), pod_json("low", cpu="2", volumes=mounts("db"))],
             [],
             id="a claim that outlives its Pod",
@@ -100,6 +112,73 @@ async def test_it_is_weighed_like_a_running_pod(own, other, evicted):
     harness.put(URGENT)
     await harness.run_for(5)
     assert harness.evicted == evicted
+    await harness.service.stop()
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@pytest.mark.parametrize("seconds", [10, 500], ids=["started after it was created", "started before"])
+async def test_it_goes_before_a_running_pod_of_its_priority(node, seconds):
+    running = pod_json("other", on=node, status={"startTime": ago(seconds)})
+    room = [pod_json("stays", on="n1", priority=1000), node_json("n2", cpu="1")] if node == "n2" else []
+    harness = await waiting_for_volumes(DYNAMIC, *room, running, *scratch(cpu="1"))
+
+    harness.put(pod_json("urgent", priority=1000))
+    await harness.run_for(2)
+    assert harness.evicted == ["low"]
+    await harness.service.stop()
+
+
+@pytest.mark.parametrize(
+    ("min_run_time", "refusals", "rivals", "evicted"),
+    [
+        pytest.param(600, [], [], [], id="younger than minRunTime"),
+        pytest.param(30, [], [], ["low"], id="older than minRunTime"),
+        pytest.param(0, [DENIED], [], [], id="its deletion is forbidden"),
+        pytest.param(0, [THROTTLED], [], ["low"], id="its deletion is throttled"),
+        pytest.param(0, [], [rival(nodeSelector={HOSTNAME: "n1"})], [], id="another scheduler wants its Node"),
+        pytest.param(0, [], [rival(cpu="3")], ["low"], id="another scheduler cannot use its Node"),
+    ],
+)
+async def test_it_still_gives_way_if_it_may_not_be_deleted(min_run_time, refusals, rivals, evicted):
+    bystander = pod_json("other", cpu="2", on="n2", priority=500, status={"startTime": ago(3600)})
+    harness = await waiting_for_volumes(DYNAMIC, node_json("n2"), bystander, *scratch(), min_run_time=min_run_time)
+    harness.api.refusals["low"] = list(refusals)
+
+    for pod in (*rivals, URGENT):
+        harness.put(pod)
+    await harness.run_for(5)
+    assert (harness.evicted, node_of(harness, "urgent")) == (evicted, "n1")
+    assert (harness.condition("low", "DisruptionTarget").get("status") == "True") == bool(evicted)
+    await harness.service.stop()
+
+
+@pytest.mark.parametrize(("is_held", "node"), [(True, "n1"), (False, "")], ids=["a caller's Pod", "a running Pod"])
+async def test_another_scheduler_does_not_shield_the_reservation_of_a_caller(is_held, node):
+    mine = pod_json("mine", priority=10, on="" if is_held else "n1")
+    harness = await Preempting(NODE, pod_json("runs", on="n1"), mine).start()
+    if is_held:
+        await hold_on(harness, "mine")
+    await harness.run_for(2)
+
+    harness.put(rival(cpu="1"))
+    harness.put(pod_json("urgent", priority=1000))
+    await harness.run_for(5)
+    assert node_of(harness, "urgent") == node
+    await harness.service.stop()
+
+
+@pytest.mark.parametrize(("moves", "evicted"), [(True, ["runs"]), (False, ["low", "runs"])], ids=["moves", "stays"])
+async def test_it_is_spared_once_it_is_reserved_elsewhere(moves, evicted):
+    harness = await waiting_for_volumes(DYNAMIC, *scratch(cpu="1"), pod_json("runs", on="n1"))
+    harness.api.refusals["low"] = [THROTTLED] * 3  # so that the deletion outlasts its backoff
+    harness.put(URGENT)
+    await harness.run_for(0.3, step=0.1)
+
+    harness.put(node_json("n2", cpu="1"))
+    if moves:  # the provisioner refuses n1
+        await harness.change(CLAIM, "low-data", {"metadata": {"annotations": {SELECTED_NODE: None}}})
+    await harness.run_for(6, step=0.25)
+    assert (harness.evicted, harness.nominated("low")) == (evicted, "n2" if moves else "n1")
     await harness.service.stop()
 
 
