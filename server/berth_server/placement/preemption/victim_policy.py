@@ -116,9 +116,9 @@ class VictimPolicy:
     def _uids_tied_by_volume(self) -> set[str]:
         """Return the reserved Pods that must be deleted to give way, because their ephemeral volume is ordered.
 
-        If such a Pod only lost its reservation, its volume would use the storage of the Node that the preemptor takes,
-        and the Pod could run nowhere else. A group of mode `all` is not worth evicting for that, and so is left out.
-        So is a Pod that may not be evicted: it still gives way, and does not keep the preemptor off its Node.
+        If such a Pod only lost its reservation, a local volume would stay on the Node that the preemptor takes, and the
+        Pod could run nowhere else. A group of mode `all` is not worth evicting for that, and so is left out. So is a
+        Pod that may not be evicted: it still gives way, and does not keep the preemptor off its Node.
         """
         return {
             uid
