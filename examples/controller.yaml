@@ -6,7 +6,7 @@ spec:
   serviceAccountName: placing-controller
   containers:
     - name: main
-      image: registry.example.com/berth-server:0.12.0
+      image: registry.example.com/berth-server:0.13.0
       workingDir: /app
       command: [python, placing_controller.py]
       args: [--namespace=team-a, "--server=berth.berth.svc:50051", --ca=ca.crt, --token-file=token]

@@ -35,7 +35,7 @@ spec:
       serviceAccountName: runtime-scaler
       containers:
         - name: main
-          image: registry.example.com/berth-server:0.12.0
+          image: registry.example.com/berth-server:0.13.0
           workingDir: /app
           command: [python, -u, runtime_scaler.py]
           args:

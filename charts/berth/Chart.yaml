@@ -2,7 +2,7 @@ apiVersion: v2
 name: berth
 description: Places Runs on warm Runtime Pods and Pods on Nodes, and answers over gRPC where something would go and why not.
 type: application
-version: 0.12.0
-appVersion: 0.12.0
+version: 0.13.0
+appVersion: 0.13.0
 kubeVersion: ">=1.27.0-0"
 keywords: [scheduler, grpc, kruntimes, gang]

@@ -10,7 +10,7 @@ leaderElection: {leaseNamespace: berth}
 extraContainers:
   # In place of your controller: prints where a Run would go.
   - name: controller
-    image: berth-server:0.12.0
+    image: berth-server:0.13.0
     command:
       - python
       - -c

@@ -1,4 +1,4 @@
-ARG BERTH=berth-server:0.12.0
+ARG BERTH=berth-server:0.13.0
 ARG BASE=docker.io/library/python:3.13-slim-bookworm
 
 # Berth's image has no pip, so the plugin is installed in another stage.
