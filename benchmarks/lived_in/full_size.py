@@ -36,7 +36,8 @@ NODES: Final = 5_000
 PODS_PER_NODE: Final = 30
 SINGLES: Final = 100
 UPDATES_FOR_EACH_SINGLE: Final = 10
-PREEMPTORS: Final = 3
+PREEMPTORS: Final = 9
+"""The first preemptor builds an index. With only three, the median would be the slower of the other two."""
 WAIT: Final = "median wait of a single Pod, ms"
 PREEMPTION: Final = "median wait of a Pod that preempts, seconds"
 
