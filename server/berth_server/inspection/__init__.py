@@ -20,4 +20,5 @@ In reading order:
 - `remedies/`: changes that are proven to make something fit.
 - `hints`: cheap suggestions without a proof, where there are no remedies.
 - `replay/`: writes and reads dumps, and repeats their decisions.
+- `history/`: sums up past Runs, for `berth history`.
 """

@@ -37,7 +37,7 @@ def ignored(_at: float) -> None:
     """Do nothing. This is the default `ScheduleWakeup`, for callers that run no timers."""
 
 
-class _Never(Timer):
+class Never(Timer):
     """A timer that never fires."""
 
     @override
@@ -76,7 +76,7 @@ class SystemClock(Clock):
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
         """The timer never fires early: timers, like the clock, pause while the machine is suspended."""
         if when == math.inf:
-            return _Never()
+            return Never()
         return asyncio.get_running_loop().call_later(max(when - self.monotonic(), 0.0) + _RESOLUTION, call)
 
 
@@ -114,7 +114,7 @@ class StoppedClock(Clock):
     @override
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
         """The timer never fires."""
-        return _Never()
+        return Never()
 
 
 async def sleep(clock: Clock, seconds: float) -> None:

@@ -8,9 +8,9 @@ from berth_server.config.file import TEAM_LABEL, Config
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.priority_classes import PRIORITY_LABEL
+from berth_server.objects.virtual_time import VirtualLoop
 from berth_server.state.pauses import Pauses, Streaks
 from testkit.builders import node_for_runs, runtime_pod
-from testkit.fakes.clock import VirtualLoop
 from testkit.files import markdown
 from testkit.kruntimes.manifests import job, labelled, task, workflow_run
 from testkit.kruntimes.virtual import virtual_cluster

@@ -12,5 +12,5 @@ Starting a server:
 - `listing`: lists as much of the real cluster as that question needs.
 - `gaps`: reports what the snapshot lacks, such as resources that the user may not list.
 
-`helm` connects the gate to a real cluster, for `berth simulate --helm`.
+`helm` connects the gate to a real cluster, for `berth simulate --helm`. `history` answers `berth history`.
 """

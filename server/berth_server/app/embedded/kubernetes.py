@@ -85,13 +85,13 @@ async def serving(
     user_config = read_config(config_file, warnings.append, scheduler_file)
     progress("")  # clears the status line, because an exec plugin may prompt on the terminal
     question = Question.of(subjects, namespace)
-    counter = _ObjectCounter(progress)
+    counter = ObjectCounter(progress)
 
     async with AsyncExitStack() as stack:
-        with _failing_with_start_error(source):
-            connection = await _connect_read_only(source, stack)
+        with failing_with_start_error(source):
+            connection = await connect_read_only(source, stack)
             progress(f"connecting to {connection.server}")
-            as_of = await _server_time(connection)
+            as_of = await server_time(connection)
 
             # Find out which resources to list.
             config, routing_warning = await with_routing(user_config, connection)
@@ -99,7 +99,7 @@ async def serving(
             # If the installed Berth ignores the cluster's PodGroups, no answer may promise that their gangs start.
             ignores_groups = served_groups.pod_group is not None and config.groups.pod_group == OFF
             config = replace(config, groups=GroupsConfig(OFF) if ignores_groups else served_groups)
-            connection.accepts_gzip = await _is_far(connection)
+            connection.accepts_gzip = await is_far(connection)
             kinds = Kinds(build_kinds(_SETTINGS, config), groups_of(_SETTINGS, config))
 
             # List them, and serve the result.
@@ -126,7 +126,7 @@ async def serving(
 
 
 @contextmanager
-def _failing_with_start_error(source: Source) -> Iterator[None]:
+def failing_with_start_error(source: Source) -> Iterator[None]:
     """Turn every failure to read the cluster into a StartError for the user."""
     try:
         yield
@@ -138,7 +138,8 @@ def _failing_with_start_error(source: Source) -> Iterator[None]:
         raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
 
 
-async def _connect_read_only(source: Source, stack: AsyncExitStack) -> RetryingConnection:
+async def connect_read_only(source: Source, stack: AsyncExitStack) -> RetryingConnection:
+    """Open a connection that refuses writes. `stack` closes it."""
     connection = RetryingConnection(source, USER_AGENT, may_write=lambda _: False)
     return await stack.enter_async_context(connection)
 
@@ -181,7 +182,7 @@ async def _start_service(
     return store, parts
 
 
-async def _server_time(connection: Connection) -> datetime:
+async def server_time(connection: Connection) -> datetime:
     """Return the time at which the snapshot's clock stops.
 
     With this machine's clock, heartbeats could expire while a large cluster is listed, or because that clock is wrong.
@@ -190,7 +191,7 @@ async def _server_time(connection: Connection) -> datetime:
     return datetime.now(UTC) if wall is None else instant(wall)
 
 
-async def _is_far(connection: Connection) -> bool:
+async def is_far(connection: Connection) -> bool:
     """Whether the API server is far enough away for compression to pay off.
 
     This times a small request, so an earlier request must have opened the socket.
@@ -216,7 +217,7 @@ async def _newest_served_version(connection: Connection, config_key: str) -> Any
     return None
 
 
-class _ObjectCounter:
+class ObjectCounter:
     """Counts the listed objects, and shows their number in the status line."""
 
     def __init__(self, progress: Callable[[str], None]) -> None:

@@ -6,9 +6,9 @@ from typing import Final
 from berth_server.kinds.run.objects import RunOwner, StepStatus, WorkflowJobStatus, WorkflowRun, WorkflowStatus
 from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Workflow, WorkflowJob
 
-_UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
-_JOB_LABEL: Final = "kruntimes.io/workflow-job"
-_STEP_LABEL: Final = "kruntimes.io/workflow-step"
+UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
+JOB_LABEL: Final = "kruntimes.io/workflow-job"
+STEP_LABEL: Final = "kruntimes.io/workflow-step"
 _ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
 _ENDED: Final = Workflow(has_ended=True)
 
@@ -51,8 +51,8 @@ def _steps_with_runs(job: WorkflowJobStatus) -> Iterator[tuple[str, StepStatus]]
 
 def job_and_step(labels: Mapping[str, str] | None) -> tuple[str, str]:
     """Return the key of the job, and the name of the step, for a Run or a workspace. Each may be empty."""
-    if not labels or _JOB_LABEL not in labels:
+    if not labels or JOB_LABEL not in labels:
         return "", ""
-    job = f"{labels.get(_UID_LABEL, '')}/{labels[_JOB_LABEL]}"
-    step = labels.get(_STEP_LABEL, "")
+    job = f"{labels.get(UID_LABEL, '')}/{labels[JOB_LABEL]}"
+    step = labels.get(STEP_LABEL, "")
     return job, f"{step}/{labels[_ACTION_STEP_LABEL]}" if _ACTION_STEP_LABEL in labels else step

@@ -1,0 +1,261 @@
+"""Reads a record, and makes the reports of `berth history`: one for each Runtime, or one for a WorkflowRun or a Run."""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import Final
+
+from msgspec import structs
+
+from berth.durations import span
+from berth_server.app.embedded.history.record import Record
+from berth_server.app.embedded.history.sources import EXPORT, Origin, read
+from berth_server.app.errors import StartError
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import Config
+from berth_server.config.loading import load_config
+from berth_server.inspection.history import figures, gaps
+from berth_server.inspection.history.build import describe_build
+from berth_server.inspection.history.jobs import JSON, Job, Period, timestamp
+from berth_server.kube.memory.bundles import LoadReporter
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.plural import counted, joined
+
+__all__ = ["Origin", "Question", "StartError", "answer"]
+
+_TEAM_LABEL: Final = "berth.dev/team"
+_MOST_REPLAYED_RUNS: Final = 20_000
+_RECORD_MORE: Final = "To keep deleted Runs, save `kubectl get runs -w -o json` for a day, and add it with --cluster."
+
+
+class Question(Frozen):
+    """The arguments of `berth history`. A number in `since` or `until` is the seconds before the end of the record."""
+
+    kind: str = "runtime"
+    name: str = ""
+    since: datetime | float | None = None
+    until: datetime | float | None = None
+    team_label: str = ""
+    within: float = 60
+    pods: Sequence[int] = ()
+    finds_size: bool = False
+    config_file: str = ""
+    allows_gaps: bool = False
+    has_timelines: bool = False
+
+    @property
+    def replays(self) -> bool:
+        """Whether it asks what would have happened."""
+        return bool(self.pods or self.finds_size or self.config_file)
+
+
+def answer(
+    origin: Origin, question: Question, progress: Callable[[str], None], note: Callable[[str], None]
+) -> list[JSON]:
+    """`progress` gets a line about the current step, and `note` each remark about the files. Raises StartError."""
+    config = _config_of(question, note)
+    record = Record(question.team_label or config.share_by or _TEAM_LABEL)
+    read(origin, record, LoadReporter(progress, note))
+    progress("summing up")
+    record.finish()
+
+    where = f"in the namespace {origin.namespace}" if origin.namespace else "in any namespace"
+    if not record.jobs:
+        fix = f"save them with `{EXPORT}`" if origin.files else "kruntimes keeps a finished Run until it is deleted"
+        raise StartError(f"there are no Runs {where}; {'name another with -n, or use -A' if origin.namespace else fix}")
+    if question.kind != "runtime":
+        return [_report_on_build(record, question, where)]
+    chosen = _choose_runtimes(record, question, where)
+    return [_PoolReport(record, jobs, period, question).make(config, progress) for jobs, period in chosen]
+
+
+def _config_of(question: Question, note: Callable[[str], None]) -> Config:
+    """Without a file, a replay is that of the set-up `kruntimes`, which has fair shares."""
+    if not question.config_file:
+        return Config(share_by=question.team_label or _TEAM_LABEL)
+    try:
+        config = load_config(question.config_file)
+    except ConfigError as error:
+        raise StartError(str(error)) from None
+    for warning in config.warnings:
+        note(warning)
+    return replace(config, share_by=config.share_by and (question.team_label or config.share_by))
+
+
+def _choose_runtimes(record: Record, question: Question, where: str) -> list[tuple[list[Job], Period]]:
+    period = Period(_moment(question.since, record.now, -math.inf), _moment(question.until, record.now, math.inf))
+    by_runtime = record.by_runtime()
+    named = {key: jobs for key, jobs in by_runtime.items() if question.name in ("", key[1])}
+    if not named:
+        runtimes = joined(sorted({runtime for _, runtime in by_runtime}))
+        raise StartError(f"no Run {where} has the Runtime {question.name}; the Runs have {runtimes}")
+
+    selected = {key: period.select(jobs) for key, jobs in named.items()}
+    chosen = {key: jobs for key, jobs in selected.items() if jobs}
+    if not chosen:
+        times = [job.created for jobs in named.values() for job in jobs]
+        first_and_last = f"the jobs are from {timestamp(min(times))} to {timestamp(max(times))}"
+        raise StartError(f"no job was created in that period; {first_and_last}, so change --since or --until")
+    if question.pods and len(chosen) > 1:
+        runtimes = joined(["/".join(key) for key in chosen])
+        raise StartError(f"--pods is the size of one Runtime, and there are {runtimes}; add runtime/NAME and -n")
+    return [(jobs, period) for jobs in chosen.values()]
+
+
+def _moment(given: datetime | float | None, now: float, default: float) -> float:
+    if given is None:
+        return default
+    return given.timestamp() if isinstance(given, datetime) else now - given
+
+
+def _report_on_build(record: Record, question: Question, where: str) -> JSON:
+    title = f"{question.kind}/{question.name}"
+    found = list(
+        record.workflows_named(question.name) if question.kind == "workflowrun" else _runs_named(record, question.name)
+    )
+    if not found:
+        has_steps = question.kind == "workflowrun" and any(job.workflow == question.name for job in record.jobs)
+        fix = "its Runs are, so add `workflowruns` to the export" if has_steps else "it may have been deleted"
+        raise StartError(f"{title} is not {where}; {fix}")
+    namespaces = sorted({namespace for namespace, _, _ in found})
+    if len(namespaces) > 1:
+        raise StartError(f"{title} is in the namespaces {joined(namespaces)}; name one with -n")
+    namespace, created, own = found[-1]  # a saved watch may have several of one name
+    if not own:
+        raise StartError(f"{title} has no Runs; ask `berth why` if it has not ended")
+
+    notes: list[str] = []
+    used = {(namespace, job.spec["runtime"]) for job in own}
+    pools = {key[1]: (record.pool_of(jobs, notes), jobs) for key, jobs in record.by_runtime().items() if key in used}
+    notes += _notes_on_runs(record, own)
+    head = {"kind": question.kind, "namespace": namespace, "name": question.name}
+    return head | describe_build(own, created, pools) | {"notes": list(dict.fromkeys(notes))}
+
+
+def _runs_named(record: Record, name: str) -> Iterator[tuple[str, float, list[Job]]]:
+    for job in record.jobs:
+        for step in job.steps:
+            if step.name == name:
+                yield job.namespace, step.created, [structs.replace(job, steps=[step])]
+
+
+def _notes_on_runs(record: Record, jobs: Sequence[Job]) -> Iterator[str]:
+    steps = [step for job in jobs for step in job.steps]
+    if unfinished := sum(step.is_unfinished for step in steps):
+        yield f"{counted(unfinished, 'Run')} had not ended by {timestamp(record.now)}. Times count until then."
+    if retries := sum(step.is_retry for step in steps):
+        yield f"{counted(retries, 'Run')} had several attempts. An attempt on a Pod that was lost counts as waiting."
+
+
+class _PoolReport:
+    """The report on one Runtime."""
+
+    def __init__(self, record: Record, jobs: list[Job], period: Period, question: Question) -> None:
+        self._record = record
+        self._question = question
+        self._notes: list[str] = []
+        self._jobs = jobs
+        self._period = period
+        if question.replays and question.since is None:
+            self._keep_newest_runs()
+        self._pool = record.pool_of(self._jobs, self._notes)
+        self._counted = [job for job in self._jobs if job.is_counted]
+        self._unexplained = gaps.unexplained_waits(self._jobs, self._pool)
+        self._gaps: list[str] = []
+
+    def _keep_newest_runs(self) -> None:
+        in_period = (job for job in self._jobs if job.is_counted)
+        creations = [job.created for job in in_period for _ in job.steps]
+        if len(creations) <= _MOST_REPLAYED_RUNS:
+            return
+        self._period = replace(self._period, since=creations[-_MOST_REPLAYED_RUNS])
+        self._jobs = self._period.select(self._jobs)
+        self._notes.append(
+            f"A replay takes the newest {_MOST_REPLAYED_RUNS:,} of the {len(creations):,} Runs. --since takes more."
+        )
+
+    def make(self, config: Config, progress: Callable[[str], None]) -> JSON:
+        """Return the report."""
+        question = self._question
+        pool = self._pool
+        self._notes += _notes_on_runs(self._record, self._counted)
+        self._check_record()
+        replays, size = self._what_if(config, progress) if question.replays else ({}, {})
+
+        since = self._counted[0].created if self._period.since < self._jobs[0].created else self._period.since
+        until = min(self._period.until, max(job.end for job in self._counted))
+        plays = [self._summary(pool.pods, self._jobs, is_replay=False)]
+        plays += [self._summary(pods, jobs, is_replay=True) for pods, jobs in replays.items()]
+        if question.has_timelines:
+            all_jobs = [self._jobs, *replays.values()]
+            last_end = max(job.end for jobs in all_jobs for job in jobs)
+            for play, jobs in zip(plays, all_jobs, strict=True):
+                play["timeline"] = figures.timeline(jobs, since, max(min(self._period.until, last_end), since + 1))
+
+        return {
+            "namespace": pool.namespace,
+            "runtime": pool.runtime,
+            **figures.between(since, until),
+            "runs": sum(len(job.steps) for job in self._counted),
+            "slotsOfPod": pool.slots,
+            "withinSeconds": question.within,
+            "recorded": plays[0],
+            "replays": plays[1:],
+            "backlogs": figures.backlogs(self._jobs, pool, question.within),
+            **size,
+            "gaps": self._gaps,
+            "notes": self._notes,
+        }
+
+    def _summary(self, pods: int, jobs: Sequence[Job], *, is_replay: bool) -> JSON:
+        return {"pods": pods} | figures.summary(jobs, self._period, self._question.within, is_replay=is_replay)
+
+    def _check_record(self) -> None:
+        total = len(self._counted)
+        if not any(job.team for job in self._counted):
+            self._notes.append(f"No job has the label {self._record.team_label}. --team-label names another for teams.")
+        if orphans := sum(map(self._record.lacks_workflow, self._counted)):
+            remarks = self._notes if gaps.is_harmless(orphans, total) and orphans < total else self._gaps
+            remarks.append(
+                f"The record lacks the WorkflowRuns of {counted(orphans, 'job')}, and so their teams and their order."
+                " Add `workflowruns` to the export, or get the right to list them."
+            )
+        if self._unexplained is None:
+            return
+        since, until = self._unexplained.worst
+        waited = f"{len(self._unexplained.jobs):,} of {total:,} jobs waited for a Pod that seems free"
+        when = f"most of them for {span(until - since)} from {timestamp(since)}"
+        if self._unexplained.is_gap:
+            self._gaps.append(
+                f"{waited}, {when}. Probably Runs have been deleted, as kruntimes' SDKs do with sessions. {_RECORD_MORE}"
+                " If that was an outage, a rollout or a broken Pod, leave it out with --since or --until."
+            )
+        else:
+            self._notes.append(f"{waited}, {when}. A replay does not repeat that.")
+
+    def _what_if(self, config: Config, progress: Callable[[str], None]) -> tuple[dict[int, list[Job]], JSON]:
+        """Return the jobs as they would have run at each size, and the fields about the fewest Pods."""
+        from berth_server.app.embedded.history.what_if import WhatIf  # noqa: PLC0415 - loads the whole scheduler
+
+        question = self._question
+        what_if = WhatIf(self._record, self._jobs, self._pool, config, question.within, progress)
+        what_if.refuse_impossible_work()
+        if not self._gaps and what_if.is_better_than_the_record(self._unexplained):
+            self._gaps.append(
+                f"Berth placed these Runs, but their replay on the same {counted(self._pool.pods, 'Pod')} waits much"
+                f" less. Probably Runs have been deleted, as kruntimes' SDKs do with sessions. {_RECORD_MORE} If Berth"
+                " had another configuration, give it with --config. If the release or the pool's size has changed,"
+                " leave out the time before with --since."
+            )
+        if self._gaps and not question.allows_gaps:
+            return {}, {"fewestPods": None} if question.finds_size else {}
+
+        replays = {pods: what_if.played_on(pods) for pods in question.pods or [self._pool.pods]}
+        size: JSON = {}
+        if question.finds_size:
+            fewest = what_if.fewest_pods()
+            size = {"fewestPods": fewest, "isLowerBound": bool(self._gaps) or any(job.has_ttl for job in self._jobs)}
+            replays |= {fewest: what_if.played_on(fewest)} if fewest else {}
+        self._notes += [*what_if.assumptions(), "Deleted Runs are not counted."]
+        return dict(sorted(replays.items())), size

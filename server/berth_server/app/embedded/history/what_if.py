@@ -1,0 +1,152 @@
+"""Replays one pool's jobs at the sizes that a user asks about, if the record allows it, and finds the fewest Pods."""
+
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from berth.amounts import amount
+from berth.durations import span
+from berth_server.app.embedded.history.record import Record
+from berth_server.app.embedded.history.replay import replay
+from berth_server.app.errors import StartError
+from berth_server.config.file import Config
+from berth_server.inspection.history import gaps
+from berth_server.inspection.history.jobs import Job, Pool
+from berth_server.kinds.run.objects import GROUP_ANNOTATION, RunSpec
+from berth_server.kinds.run.spec import parse_spec
+from berth_server.objects.plural import counted
+from berth_server.objects.priority_classes import PRIORITY_LABEL
+
+_SHARE_IN_TIME: Final = 0.95
+_MOST_PODS: Final = 4096
+
+
+class WhatIf:
+    """Plays each size at most once. `jobs` are the pool's, in their order."""
+
+    def __init__(
+        self,
+        record: Record,
+        jobs: Sequence[Job],
+        pool: Pool,
+        config: Config,
+        within: float,
+        progress: Callable[[str], None],
+    ) -> None:
+        self._record = record
+        self._jobs = jobs
+        self._pool = pool
+        self._config = config
+        self._within = within
+        self._progress = progress
+        self._counted = sum(job.is_counted for job in jobs)
+        self._played: dict[int, list[Job]] = {}
+        roots = {job.root for job in jobs if job.root}
+        of_same_workflows = (job for job in record.jobs if job.root in roots and job.namespace == pool.namespace)
+        elsewhere = [job for job in of_same_workflows if not pool.has(job)]
+        self._with_needs = sorted([*jobs, *elsewhere], key=lambda job: job.created)
+
+    def refuse_impossible_work(self) -> None:
+        """Raise StartError for a Run that no number of these Pods could start, unless it has given up by itself."""
+        for job in self._jobs:
+            first = job.steps[0]
+            if job.is_plain or not (first.pod or first.is_unfinished):
+                continue
+            if problem := self._why_impossible(job):
+                raise StartError(f"Run {job.namespace}/{first.name} could never start in a replay: {problem}")
+
+    def _why_impossible(self, job: Job) -> str:
+        spec = parse_spec(msgspec.convert(job.spec, RunSpec))
+        leave_out = "leave it out with --since or --until"
+        if spec.fault:
+            return f"{spec.fault.message}; {leave_out}"
+        for resource, units in spec.requests:
+            offered = self._pool.capacity.get(resource, 0)
+            if units > offered and not self._pool.labels:
+                return f"it requests {amount(units)} {resource}, and the record has no Pod that offers it; add `pods` to the export"
+            if units > offered:
+                return f"it requests {amount(units)} {resource}, and today's Pods have {amount(offered)}; {leave_out}"
+        return ""
+
+    def assumptions(self) -> Iterator[str]:
+        """Yield what a replay has to guess or to ignore."""
+        known = {each.metadata.name for each in self._record.classes}
+        named = {job.labels.get(PRIORITY_LABEL, "") for job in self._jobs}
+        if unknown := sorted(named - known - {""}):
+            yield f"The record lacks the PriorityClass {', '.join(unknown)}, so a replay ignores that priority."
+        if unstarted := sum(not job.steps[-1].pod for job in self._jobs):
+            yield f"A replay assumes the median duration for {counted(unstarted, 'Run')} that never started."
+        if any(GROUP_ANNOTATION in (job.annotations or ()) for job in self._jobs):
+            yield "A replay starts the members of a gang one by one."
+        for pods, played in sorted(self._played.items()):
+            pairs = zip(self._jobs, played, strict=True)
+            if stuck := [then.steps[-1].name for then, now in pairs if then.steps[-1].pod and not now.steps[-1].pod]:
+                yield f"On {counted(pods, 'Pod')}, {counted(len(stuck), 'Run')} could not start at all, such as {stuck[0]}."
+
+    def is_better_than_the_record(self, forgiven: gaps.Unexplained | None) -> bool:
+        """Whether Berth has placed these jobs, and neither its defaults nor the given configuration explain their waits."""
+        if not any(job.is_placed_by_berth and job.wait > self._within for job in self._jobs):
+            return False
+
+        def is_better(played: Sequence[Job] | None) -> bool:
+            return gaps.is_better_than_itself(self._jobs, played or (), self._within, forgiven.jobs if forgiven else ())
+
+        defaults = Config(share_by=self._record.team_label)
+        if not is_better(self.played_on(self._pool.pods)):
+            return False
+        return self._config == defaults or is_better(self._replay(self._pool.pods, defaults))
+
+    def played_on(self, pods: int) -> list[Job]:
+        """Return the jobs as they would have run on so many Pods."""
+        if pods not in self._played:
+            self._played[pods] = self._replay(pods, self._config) or []
+        return self._played[pods]
+
+    def fewest_pods(self) -> int | None:
+        """Return a size that is enough while one Pod less is not, or None if no size is enough."""
+        too_few = 0
+        enough = self._pool.pods
+        while not self._is_enough(enough):
+            if enough >= min(len(self._jobs), _MOST_PODS):
+                return None
+            too_few = enough
+            enough = min(enough + math.ceil(enough / 2), _MOST_PODS)
+        while enough - too_few > 1:
+            middle = (too_few + enough) // 2
+            if self._is_enough(middle):
+                enough = middle
+            else:
+                too_few = middle
+        return enough
+
+    def _is_enough(self, pods: int) -> bool:
+        """Too small a size is cheap to try, because its replay stops early."""
+        most_late = self._counted - math.ceil(_SHARE_IN_TIME * self._counted)
+        played = self._played.get(pods) or self._replay(pods, self._config, most_late)
+        if played is None:
+            return False
+        self._played[pods] = played
+        return sum(map(self._is_late, played)) <= most_late
+
+    def _is_late(self, job: Job) -> bool:
+        return job.is_counted and job.wait > self._within
+
+    def _replay(self, pods: int, config: Config, most_late: float = math.inf) -> list[Job] | None:
+        began = time.monotonic()
+        total = len(self._jobs)
+        done = 0
+        late = 0
+
+        def goes_on(job: Job) -> bool:
+            nonlocal done, late
+            done += 1
+            late += self._is_late(job)
+            left = (time.monotonic() - began) * (total - done) / done
+            self._progress(f"replaying on {counted(pods, 'Pod')}: {done:,} of {total:,} jobs, {span(left)} left")
+            return late <= most_late
+
+        return replay(self._with_needs, replace(self._pool, pods=pods), self._record.classes, config, goes_on)
