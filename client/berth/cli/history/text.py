@@ -17,38 +17,37 @@ _NOTABLY_IDLE: Final = 0.1
 
 
 def pool_lines(report: Report) -> Iterator[str]:
-    """Yield the report on one Runtime."""
-    yield from (title(report), use_line(report), "", table_caption(report))
-    yield from waits_table(report).lines()
-    if report["backlogs"]:
-        yield from ("", "The worst backlogs, and who held the slots:")
-        yield from (f"  {line}" for line in backlog_lines(report))
-    if size := size_line(report):
-        yield from ("", size)
-    if remarks := remark_lines(report):
-        yield from ("", *remarks)
-
-
-def title(report: Report) -> str:
-    """Name the Runtime and the period."""
-    return f"Runtime {report['namespace']}/{report['runtime']}, {_time(report['from'])} to {_time(report['to'])} UTC"
-
-
-def use_line(report: Report) -> str:
-    """Say how much work there was, and how much of the pool it used."""
+    """Yield the report on one Runtime. The first line names it."""
     recorded = report["recorded"]
+    within = span(report["withinSeconds"])
     offered = recorded["pods"] * report["slotsOfPod"] * max(report["seconds"], 1)
     work = f"{count(recorded['jobs'], 'job')} ({count(report['runs'], 'Run')})"
     pool = f"{count(recorded['pods'], 'Pod')} of {count(report['slotsOfPod'], 'slot')}"
-    return f"{work} used {recorded['slotHours'] * 3600 / offered:.0%} of {pool}."
+    yield f"Runtime {report['namespace']}/{report['runtime']}, {_time(report['from'])} to {_time(report['to'])} UTC"
+    yield f"{work} used {recorded['slotHours'] * 3600 / offered:.0%} of {pool}."
+    yield from ("", f"Jobs that waited at most {within}, and in brackets the wait that 95% stayed below:")
+    yield from _waits_table(report).lines()
+    if report["gaps"] and report["replays"]:
+        yield "* These figures are too hopeful, because the record has gaps."
+
+    if report["backlogs"]:
+        yield from ("", "The worst backlogs, and who held the slots:")
+    for each in report["backlogs"]:
+        when = f"{_time(each['from'])} for {span(each['seconds'])}"
+        yield f"  {when}, {count(each['lateJobs'], 'late job')}: {_holders(each)}"
+
+    if report.get("fewestPods"):
+        size = "at least " * report["isLowerBound"] + count(report["fewestPods"], "Pod")
+        yield from ("", f"Under Berth, 95% of these jobs start within {within} on {size}.")
+    elif "fewestPods" in report and report["replays"]:
+        yield from ("", f"On no number of Pods do 95% of these jobs start within {within}. Try a longer --within.")
+    if report["gaps"] or report["notes"]:
+        yield ""
+    yield from (f"gap: {gap}" for gap in report["gaps"])
+    yield from (f"note: {note}" for note in report["notes"])
 
 
-def table_caption(report: Report) -> str:
-    """Explain the cells of `waits_table`."""
-    return f"Jobs that waited at most {span(report['withinSeconds'])}, and in brackets the wait that 95% stayed below:"
-
-
-def waits_table(report: Report) -> Table:
+def _waits_table(report: Report) -> Table:
     """Return a row for all jobs and one for each team, with a column for the record and for each replay."""
     recorded = report["recorded"]
     replays = report["replays"]
@@ -77,32 +76,6 @@ def _cell(figures: Report, about: str) -> str:
     if figures["jobs"] < _FEWEST_JOBS_FOR_P95:
         return share
     return f"{share} ({about}{span(figures['p95Seconds'])})"
-
-
-def backlog_lines(report: Report) -> list[str]:
-    """Return a line for each of the worst backlogs."""
-    return [
-        f"{_time(each['from'])} for {span(each['seconds'])}, {count(each['lateJobs'], 'late job')}: {_holders(each)}"
-        for each in report["backlogs"]
-    ]
-
-
-def size_line(report: Report) -> str:
-    """Return the answer to --fewest-pods, or "" if there is none."""
-    if "fewestPods" not in report or not report["replays"]:
-        return ""
-    in_time = f"95% of these jobs start within {span(report['withinSeconds'])}"
-    if report["fewestPods"] is None:
-        return f"On no number of Pods do {in_time}. Try a longer --within."
-    return f"Under Berth, {in_time} on {'at least ' * report['isLowerBound']}{count(report['fewestPods'], 'Pod')}."
-
-
-def remark_lines(report: Report) -> list[str]:
-    """Return the gaps of the record, and the notes."""
-    lines = [f"gap: {gap}" for gap in report["gaps"]]
-    if report["gaps"] and report["replays"]:
-        lines.insert(0, "* These figures are too hopeful, because the record has gaps.")
-    return lines + [f"note: {note}" for note in report["notes"]]
 
 
 def build_lines(report: Report) -> Iterator[str]:

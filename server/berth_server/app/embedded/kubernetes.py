@@ -225,10 +225,12 @@ class ObjectCounter:
         self.total = 0
 
     def add(self, count: int) -> None:
+        """Count the objects of a page."""
         self.total += count
         self.show()
 
     def show(self) -> None:
+        """Update the status line."""
         self._progress(f"listing the cluster: {self.total:,} objects")
 
 

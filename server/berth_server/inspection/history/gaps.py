@@ -52,14 +52,12 @@ def unexplained_waits(jobs: Sequence[Job], pool: Pool) -> Unexplained | None:
     return Unexplained(waits, periods[worst], is_gap=not is_harmless(len(waits) - forgiven, total))
 
 
-def is_better_than_itself(
-    recorded: Sequence[Job], replayed: Sequence[Job], within: float, forgiven: Collection[str]
-) -> bool:
-    """Make the second check. Both sequences have the same jobs. `forgiven` are the keys of an incident's jobs."""
-    pairs = [(then, now) for then, now in zip(recorded, replayed, strict=True) if then.is_counted]
-    comparable = [(then, now) for then, now in pairs if _is_evidence(then) and then.key not in forgiven]
-    gain = sum((then.wait > within) - (now.wait > within) for then, now in comparable if then.is_placed_by_berth)
-    return not is_harmless(gain, len(pairs))
+def is_better_than_itself(jobs: Sequence[Job], within: float, forgiven: Collection[str], replay: Iterable[Job]) -> bool:
+    """Make the second check. `forgiven` are the keys of an incident's jobs."""
+    late_in_replay = {job.key for job in replay if job.wait > within}
+    comparable = (job for job in jobs if job.is_placed_by_berth and _is_evidence(job) and job.key not in forgiven)
+    gain = sum((job.wait > within) - (job.key in late_in_replay) for job in comparable)
+    return not is_harmless(gain, sum(job.is_counted for job in jobs))
 
 
 def _is_evidence(job: Job) -> bool:
@@ -67,7 +65,7 @@ def _is_evidence(job: Job) -> bool:
 
 
 def _waits_for_free_pods(jobs: Sequence[Job], pool: Pool) -> Iterator[tuple[str, Span]]:
-    """Berth may keep a free slot for a larger Run, but never a whole Pod. kruntimes keeps none, but ties a job to a Pod."""
+    """Berth may keep a slot free for a larger Run, but no whole Pod. kruntimes keeps none, but ties jobs to Pods."""
     loads = _loads_by_pod(jobs, pool)
     with_room = {pod: _long_spans_below(pool.slots, changes) for pod, changes in loads.items()}
     any_empty = merged(span for changes in loads.values() for span in _long_spans_below(1, changes))

@@ -53,8 +53,10 @@ class Job(Mutable, gc=False):
     """The WorkflowRun that has called that one, directly or not, and that nobody has called. It may be the same."""
     needs: Sequence[str] = ()
     """The keys of the jobs whose end it had to wait for, through any calls of Workflows."""
+    is_held_back: bool = False
+    """Whether it waited for a gang or for a caller, which a replay lacks."""
     is_tied: bool = False
-    """Whether more than capacity decides where it may begin: an affinity, a gang, a caller or a shared workspace."""
+    """Whether more than capacity decided its start: those, an affinity, or a workspace that is not its own."""
     is_plain: bool = True
     """Whether any one slot will do."""
     is_placed_by_berth: bool = False

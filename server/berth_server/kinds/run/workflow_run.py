@@ -9,7 +9,7 @@ from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Workflow, Work
 UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
 JOB_LABEL: Final = "kruntimes.io/workflow-job"
 STEP_LABEL: Final = "kruntimes.io/workflow-step"
-_ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
+ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
 _ENDED: Final = Workflow(has_ended=True)
 
 
@@ -55,4 +55,4 @@ def job_and_step(labels: Mapping[str, str] | None) -> tuple[str, str]:
         return "", ""
     job = f"{labels.get(UID_LABEL, '')}/{labels[JOB_LABEL]}"
     step = labels.get(STEP_LABEL, "")
-    return job, f"{step}/{labels[_ACTION_STEP_LABEL]}" if _ACTION_STEP_LABEL in labels else step
+    return job, f"{step}/{labels[ACTION_STEP_LABEL]}" if ACTION_STEP_LABEL in labels else step

@@ -6,8 +6,6 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
-from msgspec import structs
-
 from berth.durations import span
 from berth_server.app.embedded.history.record import Record
 from berth_server.app.embedded.history.sources import EXPORT, Origin, read
@@ -26,7 +24,10 @@ __all__ = ["Origin", "Question", "StartError", "answer"]
 
 _TEAM_LABEL: Final = "berth.dev/team"
 _MOST_REPLAYED_RUNS: Final = 20_000
-_RECORD_MORE: Final = "To keep deleted Runs, save `kubectl get runs -w -o json` for a day, and add it with --cluster."
+_DELETED: Final = (
+    "Probably Runs have been deleted, as kruntimes' SDKs do with sessions."
+    " To keep them, save `kubectl get runs -w -o json` for a day, and give that file and an export to --cluster."
+)
 
 
 class Question(Frozen):
@@ -38,16 +39,12 @@ class Question(Frozen):
     until: datetime | float | None = None
     team_label: str = ""
     within: float = 60
+    replays: bool = False
     pods: Sequence[int] = ()
     finds_size: bool = False
     config_file: str = ""
     allows_gaps: bool = False
     has_timelines: bool = False
-
-    @property
-    def replays(self) -> bool:
-        """Whether it asks what would have happened."""
-        return bool(self.pods or self.finds_size or self.config_file)
 
 
 def answer(
@@ -111,9 +108,7 @@ def _moment(given: datetime | float | None, now: float, default: float) -> float
 
 def _report_on_build(record: Record, question: Question, where: str) -> JSON:
     title = f"{question.kind}/{question.name}"
-    found = list(
-        record.workflows_named(question.name) if question.kind == "workflowrun" else _runs_named(record, question.name)
-    )
+    found = list(record.builds_named(question.kind, question.name))
     if not found:
         has_steps = question.kind == "workflowrun" and any(job.workflow == question.name for job in record.jobs)
         fix = "its Runs are, so add `workflowruns` to the export" if has_steps else "it may have been deleted"
@@ -131,13 +126,6 @@ def _report_on_build(record: Record, question: Question, where: str) -> JSON:
     notes += _notes_on_runs(record, own)
     head = {"kind": question.kind, "namespace": namespace, "name": question.name}
     return head | describe_build(own, created, pools) | {"notes": list(dict.fromkeys(notes))}
-
-
-def _runs_named(record: Record, name: str) -> Iterator[tuple[str, float, list[Job]]]:
-    for job in record.jobs:
-        for step in job.steps:
-            if step.name == name:
-                yield job.namespace, step.created, [structs.replace(job, steps=[step])]
 
 
 def _notes_on_runs(record: Record, jobs: Sequence[Job]) -> Iterator[str]:
@@ -227,10 +215,8 @@ class _PoolReport:
         waited = f"{len(self._unexplained.jobs):,} of {total:,} jobs waited for a Pod that seems free"
         when = f"most of them for {span(until - since)} from {timestamp(since)}"
         if self._unexplained.is_gap:
-            self._gaps.append(
-                f"{waited}, {when}. Probably Runs have been deleted, as kruntimes' SDKs do with sessions. {_RECORD_MORE}"
-                " If that was an outage, a rollout or a broken Pod, leave it out with --since or --until."
-            )
+            incident = "If that was an outage, a rollout or a broken Pod, leave it out with --since or --until."
+            self._gaps.append(f"{waited}, {when}. {_DELETED} {incident}")
         else:
             self._notes.append(f"{waited}, {when}. A replay does not repeat that.")
 
@@ -241,12 +227,11 @@ class _PoolReport:
         question = self._question
         what_if = WhatIf(self._record, self._jobs, self._pool, config, question.within, progress)
         what_if.refuse_impossible_work()
-        if not self._gaps and what_if.is_better_than_the_record(self._unexplained):
+        if not self._gaps and what_if.beats_berth_itself(self._unexplained.jobs if self._unexplained else ()):
             self._gaps.append(
-                f"Berth placed these Runs, but their replay on the same {counted(self._pool.pods, 'Pod')} waits much"
-                f" less. Probably Runs have been deleted, as kruntimes' SDKs do with sessions. {_RECORD_MORE} If Berth"
-                " had another configuration, give it with --config. If the release or the pool's size has changed,"
-                " leave out the time before with --since."
+                f"Berth placed these Runs, but their replay on the same number of Pods waits much less. {_DELETED}"
+                " If Berth had another configuration, give it with --config."
+                " If the release or the pool's size has changed, leave out the time before with --since."
             )
         if self._gaps and not question.allows_gaps:
             return {}, {"fewestPods": None} if question.finds_size else {}

@@ -1,41 +1,32 @@
 """Turns Runs, WorkflowRuns and Runtime Pods into jobs and pools. It keeps no source, message or output of a Run."""
 
-import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
 from itertools import accumulate
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+from msgspec import structs
 
 from berth_server.app.embedded.history.objects import PastCondition, PastRun, PastStatus, seconds_at
-from berth_server.inspection.history.jobs import JSON, Job, Pool, Step
+from berth_server.inspection.history.jobs import Job, Pool, Step
 from berth_server.kinds.run.candidate import candidate_of
-from berth_server.kinds.run.objects import GROUP_ANNOTATION, WorkflowRun
-from berth_server.kinds.run.spec import DEFAULT_REQUESTS, ParsedSpec, parse_spec
-from berth_server.kinds.run.workflow_run import job_and_step
-from berth_server.objects.candidate import Candidate
+from berth_server.kinds.run.objects import GROUP_ANNOTATION, WorkflowJobStatus, WorkflowRun, WorkflowStatus
+from berth_server.kinds.run.spec import DEFAULT_REQUESTS, parse_spec
+from berth_server.kinds.run.workflow_run import ACTION_STEP_LABEL, JOB_LABEL, job_and_step
 from berth_server.objects.clock import SECOND
-from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import PLACED_BY, SLOTS
 from berth_server.objects.jobs import job_name, workflow_uid
 from berth_server.objects.priority_classes import PRIORITY_LABEL, BasePriorityClass
 from berth_server.objects.resources import BasePod, Resource
 
+if TYPE_CHECKING:
+    from berth_server.objects.candidate import Candidate
+
 _LONGEST_CLAIM: Final = 5
 """A Run that stays Scheduled for longer has waited for its Pod, which another scheduler might have avoided."""
-_UNKNOWN: Final = 0.0
-"""The start or the end of a Run that has none yet."""
-
-
-class _Workflow(Mutable):
-    """A WorkflowRun. Jobs are named by their keys."""
-
-    name: str
-    created: float
-    labels: dict[str, str]
-    needs: dict[str, list[str]]
-    calls: dict[str, tuple[str, str]]
-    """The namespace and name of the WorkflowRun that a job has called."""
+_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_SCHEDULED_BY: Final = ("runtime", "resources", "affinity", "workspace", "timeout")
+_NOT_REPLAYED: Final = {PLACED_BY, GROUP_ANNOTATION, JOB_LABEL, ACTION_STEP_LABEL, _LAST_APPLIED}
 
 
 class Record:
@@ -51,8 +42,8 @@ class Record:
         self._jobs: dict[str, Job] = {}
         self._pods: defaultdict[tuple[str, str], list[tuple[Candidate, float]]] = defaultdict(list)
         """The Pods of each Runtime, each with the time since which it is ready."""
-        self._workflows: dict[str, _Workflow] = {}
-        self._uids: dict[tuple[str, str], str] = {}
+        self._workflows: dict[str, WorkflowRun] = {}
+        """By their UIDs."""
         self._called: dict[str, str] = {}
         """The UID of the WorkflowRun that a job has called, by the job's key."""
 
@@ -62,7 +53,7 @@ class Record:
             case PastRun():
                 self._add_run(resource)
             case WorkflowRun():
-                self._add_workflow(resource)
+                self._workflows[resource.metadata.uid] = resource
             case BasePod():
                 self._add_pod(resource)
             case BasePriorityClass():
@@ -80,21 +71,6 @@ class Record:
         job.steps.append(step)
         job.is_placed_by_berth |= _scheduled(run).message == f"assigned to {step.pod}"  # kruntimes has other words
 
-    def _add_workflow(self, resource: WorkflowRun) -> None:
-        metadata = resource.metadata
-        inherited = {
-            key: value for key, value in (metadata.labels or {}).items() if key in (self.team_label, PRIORITY_LABEL)
-        }
-        workflow = _Workflow(metadata.name, seconds_at(metadata.creation_timestamp), inherited, {}, {})
-        jobs = resource.status.jobs if resource.status else None
-        for name, job in (jobs or {}).items():
-            key = f"{metadata.uid}/{name}"
-            workflow.needs[key] = [f"{metadata.uid}/{need}" for need in job.pre or ()]
-            if job.workflow_run_name:
-                workflow.calls[key] = metadata.namespace, job.workflow_run_name
-        self._workflows[metadata.uid] = workflow
-        self._uids[metadata.namespace, metadata.name] = metadata.uid
-
     def _add_pod(self, pod: BasePod) -> None:
         candidate = candidate_of(pod)
         if candidate is None or candidate.final_phase or pod.metadata.deletion_timestamp:
@@ -110,7 +86,6 @@ class Record:
         """Complete the jobs from what the other objects say."""
         for job in self._jobs.values():
             for step in job.steps:
-                step.is_unfinished = step.end == _UNKNOWN
                 step.end = step.end or self.now
                 step.start = step.start or step.end
                 step.created = min(step.created, step.start)  # the clocks of two machines may differ
@@ -125,51 +100,59 @@ class Record:
 
     def _follow_calls(self) -> None:
         """Go down from each WorkflowRun that nobody has called. A called one inherits its caller's labels and needs."""
-        for workflow in self._workflows.values():
-            self._called |= {key: self._uids[name] for key, name in workflow.calls.items() if name in self._uids}
+        uids = {(each.metadata.namespace, each.metadata.name): uid for uid, each in self._workflows.items()}
+        for uid, workflow in self._workflows.items():
+            names = {key: (workflow.metadata.namespace, job.workflow_run_name) for key, job in self._jobs_of(uid)}
+            self._called |= {key: uids[name] for key, name in names.items() if name in uids}
         called = set(self._called.values())
-        # Those that are called come last, and are left only if they call each other.
-        seen = set()
-        for root in sorted(self._workflows, key=lambda uid: uid in called):
-            stack: list[tuple[str, dict[str, str], list[str]]] = [(root, {}, [])]
-            while stack:
-                uid, labels, needs_of_caller = stack.pop()
-                if uid in seen:
-                    continue
-                seen.add(uid)
-                workflow = self._workflows[uid]
-                labels = labels | workflow.labels
-                for key, own_needs in workflow.needs.items():
-                    needs = list(self._with_called_jobs(own_needs)) or needs_of_caller
-                    if key in self._called:
-                        stack.append((self._called[key], labels, needs))
-                    if job := self._jobs.get(key):
-                        job.workflow = workflow.name
-                        job.root = self._workflows[root].name
-                        job.labels = labels | job.labels
-                        job.needs = needs
 
-    def _with_called_jobs(self, keys: Iterable[str]) -> Iterator[str]:
-        """Yield these jobs, and those of all WorkflowRuns that they have called, however deep."""
-        stack = list(keys)
-        seen = set()
+        # Those that are called lie at the bottom, and are still unseen at their turn only if they call each other.
+        roots = sorted(self._workflows, key=lambda uid: uid not in called)
+        stack: list[tuple[str, str, dict[str, str], list[str]]] = [(uid, uid, {}, []) for uid in roots]
+        unseen = dict(self._workflows)
         while stack:
-            key = stack.pop()
-            yield key
-            if (uid := self._called.get(key)) is not None and uid not in seen:
-                seen.add(uid)
-                stack += self._workflows[uid].needs
+            uid, root, labels, needs_of_caller = stack.pop()
+            if uid not in unseen:
+                continue
+            own_labels = unseen.pop(uid).metadata.labels or {}
+            labels = labels | {key: own_labels[key] for key in own_labels.keys() & {self.team_label, PRIORITY_LABEL}}
+            for key, status in self._jobs_of(uid):
+                needs = self._with_called_jobs(f"{uid}/{need}" for need in status.pre or ()) or needs_of_caller
+                if key in self._called:
+                    stack.append((self._called[key], root, labels, needs))
+                if job := self._jobs.get(key):
+                    job.root = self._workflows[root].metadata.name
+                    job.labels = labels | job.labels
+                    job.needs = needs
+
+    def _jobs_of(self, uid: str) -> list[tuple[str, WorkflowJobStatus]]:
+        status = self._workflows[uid].status or WorkflowStatus()
+        return [(f"{uid}/{name}", job) for name, job in (status.jobs or {}).items()]
+
+    def _with_called_jobs(self, keys: Iterable[str]) -> list[str]:
+        """Return these jobs, and those of all WorkflowRuns that they have called, however deep."""
+        found = list(keys)
+        seen = set()
+        for key in found:  # the list grows meanwhile
+            if key in self._called and key not in seen:
+                seen.add(key)
+                found.extend(inner for inner, _ in self._jobs_of(self._called[key]))
+        return found
 
     def lacks_workflow(self, job: Job) -> bool:
         """Whether the record lacks the WorkflowRun of a job, and with it the job's team and needs."""
         return bool(job_name(job.key)) and workflow_uid(job.key) not in self._workflows
 
-    def workflows_named(self, name: str) -> Iterator[tuple[str, float, list[Job]]]:
-        """Yield the namespace, the creation and the jobs of each such WorkflowRun, with the jobs of those it calls."""
-        for (namespace, own_name), uid in self._uids.items():
-            if own_name == name:
-                keys = set(self._with_called_jobs(self._workflows[uid].needs))
-                yield namespace, self._workflows[uid].created, [job for job in self.jobs if job.key in keys]
+    def builds_named(self, kind: str, name: str) -> Iterator[tuple[str, float, list[Job]]]:
+        """Yield the namespace, the creation and the jobs of each such Run, or WorkflowRun with those that it calls."""
+        for job in self.jobs if kind == "run" else ():
+            for step in (step for step in job.steps if step.name == name):
+                yield job.namespace, step.created, [structs.replace(job, steps=[step])]
+        for uid, workflow in self._workflows.items():
+            if kind == "workflowrun" and workflow.metadata.name == name:
+                keys = set(self._with_called_jobs(key for key, _ in self._jobs_of(uid)))
+                jobs = [job for job in self.jobs if job.key in keys]
+                yield workflow.metadata.namespace, seconds_at(workflow.metadata.creation_timestamp), jobs
 
     def by_runtime(self) -> dict[tuple[str, str], list[Job]]:
         """Return the jobs by their namespace and Runtime."""
@@ -225,17 +208,17 @@ def _highest(spans: Iterable[tuple[float, float, int]]) -> int:
 
 
 def _step_of(run: PastRun) -> Step:
+    """A start or an end that the Run does not have yet is 0."""
     metadata = run.metadata
     status = run.status or PastStatus()
     end = status.completion_time.timestamp() if status.completion_time else seconds_at(metadata.deletion_timestamp)
-    step = Step(
-        metadata.name, seconds_at(metadata.creation_timestamp), _UNKNOWN, end, is_retry=(status.attempt or 1) > 1
-    )
+    step = Step(metadata.name, seconds_at(metadata.creation_timestamp), 0, end, is_unfinished=not end)
+    step.is_retry = (status.attempt or 1) > 1
     # A Run that waits for its next attempt may still show the start of the last.
     if status.start_time and status.phase not in ("Pending", "Scheduled"):
         step.start = status.start_time.timestamp()
         step.end = end and max(end, step.start)
-        step.pod = sys.intern(status.assigned_pod or "?")
+        step.pod = status.assigned_pod or "?"
         assigned = _scheduled(run).last_transition_time
         claim = step.start - assigned.timestamp() if assigned else 0
         step.claim = claim if 0 < claim <= _LONGEST_CLAIM else 0
@@ -250,45 +233,21 @@ def _scheduled(run: PastRun) -> PastCondition:
 def _job_of(run: PastRun, key: str) -> Job:
     metadata = run.metadata
     parsed = parse_spec(run.spec)
-    is_step = bool(job_name(key))
+    mode = parsed.mode or "task"
+    spec = {name: value for name in _SCHEDULED_BY if (value := getattr(run.spec, name))}
+    spec["mode"] = {mode: {"idleTimeoutSeconds": int(parsed.ends_when_idle)}}  # without a task's arguments
+    workflow = metadata.workflow.partition("/")[2] if job_name(key) else ""
+    job = Job(key, job_name(key) or metadata.name, metadata.namespace, spec, [], mode=mode, workflow=workflow)
+
+    # A replay has no caller and no PodGroup, for which a Run would wait. kubectl's annotation has the Run's source.
     labels = metadata.labels or {}
-    annotations = {name: value for name, value in (metadata.annotations or {}).items() if "kubectl." not in name}
-    has_own_workspace = bool(parsed.workspace_name) and not is_step
-    is_tied = any([run.spec.affinity, has_own_workspace, PLACED_BY in labels, GROUP_ANNOTATION in annotations])
-    workflow = metadata.workflow.partition("/")[2] if is_step else ""
-    return Job(
-        key=key,
-        name=job_name(key) or metadata.name,
-        namespace=sys.intern(metadata.namespace),
-        spec=_spec_of(run, parsed),
-        steps=[],
-        labels=labels,
-        annotations=annotations or None,
-        mode=parsed.mode or "task",
-        slots=dict(parsed.requests)[SLOTS],
-        workflow=workflow,
-        root=workflow,
-        is_tied=is_tied,
-        is_plain=not is_tied and parsed.requests == DEFAULT_REQUESTS and not parsed.is_exclusive,
-        has_ttl=run.spec.ttl_seconds_after_finished is not None,
-    )
-
-
-def _spec_of(run: PastRun, parsed: ParsedSpec) -> JSON:
-    spec = run.spec
-    given = {
-        "resources": spec.resources,
-        "affinity": spec.affinity,
-        "workspace": spec.workspace,
-        "timeout": spec.timeout,
-    }
-    mode = _mode_of(parsed.mode or "task", ends_when_idle=parsed.ends_when_idle)
-    return {"runtime": sys.intern(parsed.runtime), "mode": mode} | {
-        name: value for name, value in given.items() if value
-    }
-
-
-@lru_cache
-def _mode_of(mode: str, *, ends_when_idle: bool) -> JSON:
-    """A scheduler reads nothing else of `spec.mode`, which may have long arguments."""
-    return {mode: {"idleTimeoutSeconds": 1} if ends_when_idle else {}}
+    annotations = metadata.annotations or {}
+    job.labels = {name: labels[name] for name in labels.keys() - _NOT_REPLAYED}
+    job.annotations = {name: annotations[name] for name in annotations.keys() - _NOT_REPLAYED}
+    job.root = workflow
+    job.slots = dict(parsed.requests)[SLOTS]
+    job.is_held_back = PLACED_BY in labels or GROUP_ANNOTATION in annotations
+    job.is_tied = job.is_held_back or "affinity" in spec or ("workspace" in spec and not workflow)
+    job.is_plain = not job.is_tied and parsed.requests == DEFAULT_REQUESTS and mode != "session"
+    job.has_ttl = run.spec.ttl_seconds_after_finished is not None
+    return job

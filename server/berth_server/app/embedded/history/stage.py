@@ -9,6 +9,8 @@ from random import Random
 from typing import Final
 from zlib import crc32
 
+import msgspec
+
 from berth_server.api.ports import ObjectRef
 from berth_server.app.cluster_access import ClusterAccess
 from berth_server.app.components import build_kinds
@@ -18,11 +20,13 @@ from berth_server.config.file import OFF, Config, GroupsConfig, PodsConfig
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.inspection.history.jobs import JSON, Pool, timestamp
+from berth_server.inspection.history.jobs import JSON, Job, Pool, timestamp
 from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNTIME_LABEL, RUNTIMED_READY, WORKSPACES
+from berth_server.kinds.run.workflow_run import JOB_LABEL, STEP_LABEL, UID_LABEL
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SECOND
+from berth_server.objects.jobs import WORKFLOW_RUN
 from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.timestamps import instant
 from berth_server.objects.virtual_time import LoopClock
@@ -35,35 +39,33 @@ _DAY: Final = 86400
 
 
 class Stage:
-    """The Runtime Pods are alike, and never fail or leave. Time begins at `origin`."""
+    """The Runtime Pods are alike, and never fail or leave. Time begins at `origin`.
+
+    The scheduler treats jobs separately, so each job of a Workflow gets a WorkflowRun of its own.
+    """
 
     def __init__(self, pool: Pool, classes: Iterable[BasePriorityClass], config: Config, origin: float) -> None:
         """Raises StartError if the configuration names a plugin that does not exist."""
         self._pool = pool
+        self._queue = config.queue
         self._clock = clock = LoopClock(origin)
-        self._binds: dict[str, asyncio.Future[str]] = {}
-        """For each Run that waits, the name of its Pod to be."""
+        self._numbers = (f"{number:09}" for number in count())  # the queue orders Runs of one second by these
+        self._runs: dict[str, list[str]] = {}
+        """The names of each job's Runs so far. They begin with the name of its WorkflowRun and its workspace."""
+        self._active: set[str] = set()
+        self._workspaces: set[str] = set()
+        self._binds: dict[str, asyncio.Future[None]] = {}
         self._has_waiting_runs = asyncio.Event()
 
-        self._config = config = replace(
-            config, run_mode="schedule", pods=PodsConfig(mode="off"), groups=GroupsConfig(OFF)
-        )
+        config = replace(config, run_mode="schedule", pods=PodsConfig(mode="off"), groups=GroupsConfig(OFF))
         kinds = Kinds(build_kinds(_SETTINGS, config))
-        uids = map(str, count())
         scheme = Scheme(kinds.followed, kinds.decoder)
-        self._store = EmbeddedStore(scheme, now=lambda: instant(clock.wall()), new_uid=lambda: next(uids))
-        self._store.load([*map(_class_manifest, classes), *map(self._pod_manifest, range(pool.pods))])
+        self._store = EmbeddedStore(scheme, now=lambda: instant(clock.wall()), new_uid=self._numbers.__next__)
+        self._store.load({"kind": each.kind} | msgspec.to_builtins(each) for each in classes)
+        self._store.load(map(self._pod_manifest, range(pool.pods)))
         cluster = ClusterAccess(self._store, origin="a history", lacks_heartbeats=True)
-        parts = build_parts(
-            _SETTINGS,
-            config,
-            StdlibLog(),
-            clock,
-            cluster=cluster,
-            may_evict=False,
-            has_metrics=False,
-            jitter=Random(0).random,
-        )
+        jitter = Random(0).random  # noqa: S311 - so that the same question gets the same answer
+        parts = build_parts(_SETTINGS, config, StdlibLog(), clock, cluster=cluster, has_metrics=False, jitter=jitter)
         self._service = parts.service
 
     @asynccontextmanager
@@ -72,27 +74,19 @@ class Stage:
         service = self._service
         await service.start()
         service.ingest.subscribe(self._note_bind)
-        try:
-            async with asyncio.TaskGroup() as group:
-                checks = upkeep(service, self._config.queue, rescues=False, sleep=self._sleep_until_needed)
-                tasks = [
-                    group.create_task(each) for each in (service.follow(), service.timers.keep(), self._drive(), checks)
-                ]
-                yield
-                for task in tasks:
-                    task.cancel()
-        finally:
-            await service.stop()
+        checks = upkeep(service, self._queue, rescues=False, sleep=self._sleep_until_needed)
+        async with asyncio.TaskGroup() as group:
+            tasks = list(map(group.create_task, (service.follow(), service.timers.keep(), self._drive(), checks)))
+            yield
+            for task in tasks:
+                task.cancel()
 
     async def _drive(self) -> None:
         """Unlike `Driver.run`, this does not wake every few seconds of an idle night."""
         driver = Driver(self._service, StdlibLog(), monotonic=self._clock.monotonic)
-        try:
-            while True:
-                await driver.step(wait=_DAY)
-                await driver.wait_for_attempts()
-        finally:
-            await driver.cancel_attempts()
+        while True:
+            await driver.step(wait=_DAY)
+            await driver.wait_for_attempts()
 
     async def _sleep_until_needed(self, seconds: float) -> None:
         """The periodic checks serve only Runs that wait."""
@@ -106,39 +100,71 @@ class Stage:
         """Return the virtual time, in seconds since the epoch."""
         return self._clock.wall() / SECOND
 
-    def create(self, kind: str, name: str, metadata: JSON, spec: JSON, status: JSON | None = None) -> None:
-        """Add an object of kruntimes."""
-        metadata = {"name": name, "namespace": self._pool.namespace, "generation": 1} | metadata
-        content = {"metadata": metadata, "spec": spec, "status": status}
-        self._store.load([{"apiVersion": "kruntimes.io/v1alpha1", "kind": kind} | content])
+    def submit(self, job: Job) -> asyncio.Future[None]:
+        """Create the job's next Run, and return a future that ends with its bind."""
+        runs = self._runs.setdefault(job.key, [])
+        name = runs[0].partition("-")[0] if runs else next(self._numbers)
+        metadata: JSON = {"labels": job.labels, "annotations": job.annotations}
+        spec = job.spec
+        if job.workflow:
+            metadata["labels"] = job.labels | {UID_LABEL: name, JOB_LABEL: "job", STEP_LABEL: str(len(runs))}
+            metadata["ownerReferences"] = [{"kind": WORKFLOW_RUN, "name": name, "uid": name}]
+            spec = spec | {"workspace": {"name": name}}
+        if job.workflow and not runs:
+            steps = [{"name": str(number), "runName": f"{name}-{number}"} for number in range(len(job.steps))]
+            self._create(WORKFLOW_RUN, name, {"uid": name}, {}, {"jobs": {"job": {"steps": steps}}})
+        if "workspace" in spec:
+            self._provide_workspace(spec["workspace"].get("name", ""), metadata if job.workflow else {})
 
-    def create_workspace(self, name: str, metadata: JSON) -> None:
-        """Add a workspace, which is bound by a hash as kruntimes does it."""
-        pod = f"p{crc32(name.encode()) % self._pool.pods}"
-        self.create(
-            WORKSPACES.name, name, metadata, {"runtime": self._pool.runtime}, {"phase": "Bound", "boundPod": pod}
-        )
-
-    def submit(self, name: str, metadata: JSON, spec: JSON) -> asyncio.Future[str]:
-        """Create a Run, and return a future for the name of its Pod."""
-        self.create(RUN, name, metadata, spec)
-        bind = self._binds[name] = asyncio.get_running_loop().create_future()
+        runs.append(f"{name}-{len(runs)}")
+        self._create(RUN, runs[-1], metadata, spec, {})
+        self._active.add(job.key)
         self._has_waiting_runs.set()
-        return bind
+        return self._binds.setdefault(runs[-1], asyncio.Future())
+
+    def _provide_workspace(self, name: str, metadata: JSON) -> None:
+        """A new workspace is bound by a hash, as kruntimes does it."""
+        if name not in self._workspaces:
+            self._workspaces.add(name)
+            status = {"phase": "Bound", "boundPod": f"p{crc32(name.encode()) % self._pool.pods}"}
+            self._create(WORKSPACES.name, name, metadata, {"runtime": self._pool.runtime}, status)
+
+    def _create(self, kind: str, name: str, metadata: JSON, spec: JSON, status: JSON) -> None:
+        metadata = {"name": name, "namespace": self._pool.namespace, "generation": 1} | metadata
+        self._store.load([{"kind": kind, "metadata": metadata, "spec": spec, "status": status}])
 
     def _note_bind(self, update: Update) -> None:
-        run = update.after
-        if run and run.assigned and (bind := self._binds.pop(run.name, None)):
-            bind.set_result(run.assigned_name)
+        if update.after and update.after.assigned and (bind := self._binds.pop(update.after.name, None)):
+            bind.set_result(None)
 
-    async def set_status(self, name: str, **status: str) -> None:
-        """Write to the status of a Run, which then no longer waits."""
+    def has_run(self, job: Job) -> bool:
+        """Whether the job has a Run that has not ended."""
+        return job.key in self._active
+
+    async def start_run(self, job: Job) -> None:
+        """Mark the job's Run as started."""
+        await self._set_status(job, phase="Running", startTime=timestamp(self.now()))
+
+    async def end_run(self, job: Job) -> None:
+        """End the job's Run, if it has one."""
+        if self.has_run(job):
+            self._active.remove(job.key)
+            await self._set_status(job, phase="Succeeded")
+
+    async def _set_status(self, job: Job, **status: str) -> None:
+        name = self._runs[job.key][-1]
         self._binds.pop(name, None)
         await self._store.apply(PatchObject(RUN, self._pool.namespace, name, "", 0, {"status": status}, "status"))
 
-    async def delete(self, kind: str, name: str) -> None:
-        """Remove an object, so that the memory does not grow with the history."""
-        await self._store.delete(ObjectRef(kind, self._pool.namespace, name))
+    async def remove(self, job: Job) -> None:
+        """Delete the job's objects, which frees its slot."""
+        self._active.discard(job.key)
+        runs = self._runs.pop(job.key, [])
+        for kind in (WORKFLOW_RUN, WORKSPACES.name) if job.workflow and runs else ():
+            await self._store.delete(ObjectRef(kind, self._pool.namespace, runs[0].partition("-")[0]))
+        for name in runs:
+            self._binds.pop(name, None)
+            await self._store.delete(ObjectRef(RUN, self._pool.namespace, name))
 
     def _pod_manifest(self, number: int) -> JSON:
         pool = self._pool
@@ -147,13 +173,4 @@ class Stage:
         metadata = {"name": f"p{number}", "namespace": pool.namespace, "labels": labels, "annotations": annotations}
         heartbeat = {"type": RUNTIMED_READY, "status": "True", "lastProbeTime": timestamp(self.now())}
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}, heartbeat]}
-        return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status}
-
-
-def _class_manifest(given: BasePriorityClass) -> JSON:
-    fields = {"value": given.value, "globalDefault": given.global_default, "preemptionPolicy": given.preemption_policy}
-    return {
-        "apiVersion": "scheduling.k8s.io/v1",
-        "kind": given.kind,
-        "metadata": {"name": given.metadata.name},
-    } | fields
+        return {"kind": "Pod", "metadata": metadata, "status": status}

@@ -2,8 +2,9 @@
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -16,9 +17,9 @@ from berth_server.app.errors import StartError
 from berth_server.config.file import Config
 from berth_server.inspection.history import gaps
 from berth_server.inspection.history.jobs import Job, Pool
-from berth_server.kinds.run.objects import GROUP_ANNOTATION, RunSpec
+from berth_server.kinds.run.objects import RunSpec
 from berth_server.kinds.run.spec import parse_spec
-from berth_server.objects.plural import counted
+from berth_server.objects.plural import counted, joined
 from berth_server.objects.priority_classes import PRIORITY_LABEL
 
 _SHARE_IN_TIME: Final = 0.95
@@ -54,23 +55,16 @@ class WhatIf:
         """Raise StartError for a Run that no number of these Pods could start, unless it has given up by itself."""
         for job in self._jobs:
             first = job.steps[0]
-            if job.is_plain or not (first.pod or first.is_unfinished):
-                continue
-            if problem := self._why_impossible(job):
-                raise StartError(f"Run {job.namespace}/{first.name} could never start in a replay: {problem}")
+            if not job.is_plain and (first.pod or first.is_unfinished) and (problem := self._why_impossible(job)):
+                fix = "leave it out with --since or --until" if self._pool.labels else "add `pods` to the export"
+                raise StartError(f"Run {job.namespace}/{first.name} could never start in a replay: {problem}; {fix}")
 
     def _why_impossible(self, job: Job) -> str:
         spec = parse_spec(msgspec.convert(job.spec, RunSpec))
-        leave_out = "leave it out with --since or --until"
-        if spec.fault:
-            return f"{spec.fault.message}; {leave_out}"
         for resource, units in spec.requests:
-            offered = self._pool.capacity.get(resource, 0)
-            if units > offered and not self._pool.labels:
-                return f"it requests {amount(units)} {resource}, and the record has no Pod that offers it; add `pods` to the export"
-            if units > offered:
-                return f"it requests {amount(units)} {resource}, and today's Pods have {amount(offered)}; {leave_out}"
-        return ""
+            if units > self._pool.capacity.get(resource, 0):
+                return f"it requests {amount(units)} {resource}, and no Pod of the record has so much"
+        return spec.fault.message if spec.fault else ""
 
     def assumptions(self) -> Iterator[str]:
         """Yield what a replay has to guess or to ignore."""
@@ -80,30 +74,26 @@ class WhatIf:
             yield f"The record lacks the PriorityClass {', '.join(unknown)}, so a replay ignores that priority."
         if unstarted := sum(not job.steps[-1].pod for job in self._jobs):
             yield f"A replay assumes the median duration for {counted(unstarted, 'Run')} that never started."
-        if any(GROUP_ANNOTATION in (job.annotations or ()) for job in self._jobs):
-            yield "A replay starts the members of a gang one by one."
+        if any(job.is_held_back for job in self._jobs):
+            yield "A replay starts the members of gangs, and the Runs that a caller places, like any other Run."
         for pods, played in sorted(self._played.items()):
             pairs = zip(self._jobs, played, strict=True)
             if stuck := [then.steps[-1].name for then, now in pairs if then.steps[-1].pod and not now.steps[-1].pod]:
-                yield f"On {counted(pods, 'Pod')}, {counted(len(stuck), 'Run')} could not start at all, such as {stuck[0]}."
+                yield f"On {counted(pods, 'Pod')}, these Runs could not start at all: {joined(stuck)}."
 
-    def is_better_than_the_record(self, forgiven: gaps.Unexplained | None) -> bool:
-        """Whether Berth has placed these jobs, and neither its defaults nor the given configuration explain their waits."""
-        if not any(job.is_placed_by_berth and job.wait > self._within for job in self._jobs):
+    def beats_berth_itself(self, forgiven: Collection[str]) -> bool:
+        """Whether Berth has placed the jobs, and neither this configuration nor the default explains their waits."""
+        is_better = partial(gaps.is_better_than_itself, self._jobs, self._within, forgiven)
+        # Nothing needs a replay if not even one without any wait would be clearly better.
+        if not is_better([]) or not is_better(self.played_on(self._pool.pods)):
             return False
-
-        def is_better(played: Sequence[Job] | None) -> bool:
-            return gaps.is_better_than_itself(self._jobs, played or (), self._within, forgiven.jobs if forgiven else ())
-
         defaults = Config(share_by=self._record.team_label)
-        if not is_better(self.played_on(self._pool.pods)):
-            return False
         return self._config == defaults or is_better(self._replay(self._pool.pods, defaults))
 
     def played_on(self, pods: int) -> list[Job]:
         """Return the jobs as they would have run on so many Pods."""
         if pods not in self._played:
-            self._played[pods] = self._replay(pods, self._config) or []
+            self._played[pods] = self._replay(pods, self._config)
         return self._played[pods]
 
     def fewest_pods(self) -> int | None:
@@ -127,7 +117,7 @@ class WhatIf:
         """Too small a size is cheap to try, because its replay stops early."""
         most_late = self._counted - math.ceil(_SHARE_IN_TIME * self._counted)
         played = self._played.get(pods) or self._replay(pods, self._config, most_late)
-        if played is None:
+        if not played:
             return False
         self._played[pods] = played
         return sum(map(self._is_late, played)) <= most_late
@@ -135,7 +125,7 @@ class WhatIf:
     def _is_late(self, job: Job) -> bool:
         return job.is_counted and job.wait > self._within
 
-    def _replay(self, pods: int, config: Config, most_late: float = math.inf) -> list[Job] | None:
+    def _replay(self, pods: int, config: Config, most_late: float = math.inf) -> list[Job]:
         began = time.monotonic()
         total = len(self._jobs)
         done = 0
