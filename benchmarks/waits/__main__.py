@@ -17,6 +17,7 @@ from benchmarks.waits.models import first_fit, keep_one
 from benchmarks.waits.preemption import preempt_on_berth, preempt_on_model
 from benchmarks.waits.progress import Progress
 from benchmarks.waits.replay import kinds_of, replay
+from benchmarks.waits.runs import replay_runs
 from benchmarks.waits.trace import TraceError, read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Starts, Work
 from berth_server.app.components import profiles_of
@@ -56,7 +57,9 @@ def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         "--config", type=Path, help="a configuration file or chart values, to compare with the defaults"
     )
     parser.add_argument("--seeds", type=_positive, default=1, help="how often each case is generated")
-    parser.add_argument("--check-every", type=_positive, help="seconds between two checks of standing reservations")
+    parser.add_argument(
+        "--check-every", type=_positive, help="seconds between two checks of Pods' standing reservations"
+    )
     return parser.parse_args(argv)
 
 
@@ -89,7 +92,7 @@ def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
 
 def _schedulers(work: Work, own_config: Config | None, check_seconds: int | None) -> dict[str, _Scheduler]:
     # A server checks every 5 s, which would make weeks of work take hours.
-    on_berth = partial(_play_on_berth, check_seconds or (30 if work.is_of_runs else _CHECK_SECONDS_FOR_PODS))
+    on_berth = partial(play_on_berth, check_seconds or _CHECK_SECONDS_FOR_PODS)
     schedulers: dict[str, _Scheduler] = {"first fit": first_fit, "one reservation": keep_one}
     schedulers["Berth's defaults"] = partial(on_berth, Config())
     if own_config is not None:
@@ -106,8 +109,9 @@ def _schedulers(work: Work, own_config: Config | None, check_seconds: int | None
     return schedulers
 
 
-def _play_on_berth(check_seconds: int, config: Config, work: Work) -> Starts:
-    return asyncio.run(replay(work, config, check_seconds))
+def play_on_berth(check_seconds: int, config: Config, work: Work) -> Starts:
+    """Return when Berth starts each job."""
+    return replay_runs(work, config) if work.is_of_runs else asyncio.run(replay(work, config, check_seconds))
 
 
 def _play_without_owners(play: _Scheduler, work: Work) -> Starts:

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from benchmarks.waits.__main__ import TRAINING_VALUES, main
+from benchmarks.waits.__main__ import TRAINING_VALUES, main, play_on_berth
 from benchmarks.waits.models import first_fit, keep_one
 from benchmarks.waits.replay import replay
 from benchmarks.waits.trace import read_trace
@@ -20,10 +20,10 @@ TRAINING = config_of(TRAINING_VALUES)
 @pytest.mark.costly
 @pytest.mark.one_in(4)
 @pytest.mark.parametrize("case", CASES)
-async def test_without_reservations_berth_is_first_fit(case):
+def test_without_reservations_berth_is_first_fit(case):
     work = CASES[case](Random(1))
     work = replace(work, jobs=work.jobs[:60])
-    starts = await replay(work, parse_config("queue: {reserveAfter: 0s}"), check_seconds=HOUR)
+    starts = play_on_berth(HOUR, parse_config("queue: {reserveAfter: 0s}"), work)
     assert starts == pytest.approx(first_fit(work), abs=30)
 
 
@@ -157,12 +157,12 @@ def test_day_numbers_of_a_spreadsheet_get_a_warning(tmp_path, times, want):
 
 
 @pytest.mark.parametrize(("column", "size"), [("num_gpu", 8), ("slots", 4)])
-async def test_the_priorities_of_a_trace_order_its_jobs(tmp_path, column, size):
+def test_the_priorities_of_a_trace_order_its_jobs(tmp_path, column, size):
     trace = tmp_path / "jobs.csv"
     rows = [f"0,60,{size},{priority}" for priority in (-1, "", 5, 1000)]
     trace.write_text("\n".join([f"submission_time,duration,{column},priority", *rows]))
     work, _summary = read_trace(trace, 1)
-    starts = await replay(work, parse_config(""), check_seconds=30)
+    starts = play_on_berth(30, parse_config(""), work)
     assert [starts[job] for job in work.jobs] == [180, 120, 60, 0]
 
 

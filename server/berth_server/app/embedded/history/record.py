@@ -90,7 +90,9 @@ class Record:
                 step.start = step.start or step.end
                 step.created = min(step.created, step.start)  # the clocks of two machines may differ
             job.steps.sort(key=lambda step: (step.created, step.end))
-        self.jobs = sorted(self._jobs.values(), key=lambda job: (job.created, job.end))
+        # Times are whole seconds, so the starts show the order within one.
+        self.jobs = sorted(self._jobs.values(), key=lambda job: (job.created, job.steps[0].start, job.end))
+        self._find_calls()
         self._follow_calls()
         positions = {job.key: number for number, job in enumerate(self.jobs)}
         for number, job in enumerate(self.jobs):
@@ -98,14 +100,15 @@ class Record:
             # A job that never ran is no need, and neither is a later one, so the needs have no cycle.
             job.needs = [need for need in job.needs if positions.get(need, number) < number]
 
-    def _follow_calls(self) -> None:
-        """Go down from each WorkflowRun that nobody has called. A called one inherits its caller's labels and needs."""
+    def _find_calls(self) -> None:
         uids = {(each.metadata.namespace, each.metadata.name): uid for uid, each in self._workflows.items()}
         for uid, workflow in self._workflows.items():
             names = {key: (workflow.metadata.namespace, job.workflow_run_name) for key, job in self._jobs_of(uid)}
             self._called |= {key: uids[name] for key, name in names.items() if name in uids}
-        called = set(self._called.values())
 
+    def _follow_calls(self) -> None:
+        """Go down from each WorkflowRun that nobody has called. A called one inherits its caller's labels and needs."""
+        called = set(self._called.values())
         # Those that are called lie at the bottom, and are still unseen at their turn only if they call each other.
         roots = sorted(self._workflows, key=lambda uid: uid not in called)
         stack: list[tuple[str, str, dict[str, str], list[str]]] = [(uid, uid, {}, []) for uid in roots]
@@ -248,6 +251,6 @@ def _job_of(run: PastRun, key: str) -> Job:
     job.slots = dict(parsed.requests)[SLOTS]
     job.is_held_back = PLACED_BY in labels or GROUP_ANNOTATION in annotations
     job.is_tied = job.is_held_back or "affinity" in spec or ("workspace" in spec and not workflow)
-    job.is_plain = not job.is_tied and parsed.requests == DEFAULT_REQUESTS and mode != "session"
+    job.is_plain = not (job.is_tied or parsed.fault or parsed.is_exclusive) and parsed.requests == DEFAULT_REQUESTS
     job.has_ttl = run.spec.ttl_seconds_after_finished is not None
     return job

@@ -93,7 +93,8 @@ async def _start_in_order(jobs: Sequence[Job], play: Callable[[Job], Awaitable[N
 
     async with asyncio.TaskGroup() as group:
         for job in [job for job in jobs if not missing[job.key]]:
-            await asyncio.sleep(job.created - jobs[0].created - asyncio.get_running_loop().time())
+            if (delay := job.created - jobs[0].created - asyncio.get_running_loop().time()) > _INSTANT:
+                await asyncio.sleep(delay)
             group.create_task(play_and_follow(job, 0))
 
 
@@ -115,9 +116,10 @@ class _Player:
         """Return the job's steps with their new times."""
         stage = self._stage
         self._jobs_present += 1
+        await asyncio.sleep(0)  # the other jobs of this instant count too
         if self._jobs_present <= self._quiet_jobs:
             self._unannounced[job.key] = job
-        elif self._unannounced:
+        else:
             while self._unannounced:
                 stage.submit(self._unannounced.popitem()[1])
             await asyncio.sleep(_INSTANT)  # the jobs that run already get their slots first
