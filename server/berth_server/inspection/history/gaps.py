@@ -21,7 +21,8 @@ _LONG: Final = 10
 """In seconds. A free slot that is not used for this long needs an explanation."""
 _HARMLESS_JOBS: Final = 2
 _HARMLESS_SHARE: Final = 0.02
-"""A complete record replays itself within 1.6 points."""
+_CHANCE_SHARE: Final = 0.03
+"""One changed placement changes all later ones. So with sessions, a complete record can replay 4 points better."""
 _INCIDENT_SHARE: Final = 0.03
 """The share of all jobs that one incident may hit in addition."""
 
@@ -57,7 +58,8 @@ def is_better_than_itself(jobs: Sequence[Job], within: float, forgiven: Collecti
     late_in_replay = {job.key for job in replay if job.wait > within}
     comparable = (job for job in jobs if job.is_placed_by_berth and _is_evidence(job) and job.key not in forgiven)
     gain = sum((job.wait > within) - (job.key in late_in_replay) for job in comparable)
-    return not is_harmless(gain, sum(job.is_counted for job in jobs))
+    total = sum(job.is_counted for job in jobs)
+    return not is_harmless(gain - _CHANCE_SHARE * total, total)
 
 
 def _is_evidence(job: Job) -> bool:

@@ -85,11 +85,12 @@ async def _start_in_order(jobs: Sequence[Job], play: Callable[[Job], Awaitable[N
     async def play_and_follow(job: Job, delay: float) -> None:
         await asyncio.sleep(delay)
         await play(job)
-        for follower in followers[job.key]:
+        for number, follower in enumerate(followers[job.key]):
             missing[follower.key].remove(job.key)
             if not missing[follower.key]:
                 ready_at = max(ends.get(need, 0) for need in follower.needs)
-                group.create_task(play_and_follow(follower, follower.created - ready_at))
+                tie_break = number * _INSTANT / 1000  # timers of the same time fire in any order
+                group.create_task(play_and_follow(follower, follower.created - ready_at + tie_break))
 
     async with asyncio.TaskGroup() as group:
         for job in [job for job in jobs if not missing[job.key]]:
@@ -108,6 +109,8 @@ class _Player:
         self._usual_seconds = median([step.end - step.start for step in steps if step.pod] or [0])
         self._jobs_present = 0
         self._unannounced: dict[str, Job] = {}
+        self._is_settled = asyncio.Event()
+        self._is_settled.set()
         self._waiting: Counter[str | None] = Counter()
         """The waiting first steps by their priority class, and under None all other waiting Runs."""
         self._last_end = stage.now()
@@ -120,9 +123,7 @@ class _Player:
         if self._jobs_present <= self._quiet_jobs:
             self._unannounced[job.key] = job
         else:
-            while self._unannounced:
-                stage.submit(self._unannounced.popitem()[1])
-            await asyncio.sleep(_INSTANT)  # the jobs that run already get their slots first
+            await self._announce_running_jobs()
 
         played = []
         for step, following in zip(job.steps, [*job.steps[1:], None], strict=True):
@@ -135,6 +136,15 @@ class _Player:
         self._unannounced.pop(job.key, None)
         await stage.remove(job)
         return played
+
+    async def _announce_running_jobs(self) -> None:
+        """They get their slots before any newcomer is submitted. The newcomers keep their order."""
+        if self._unannounced:
+            self._is_settled.clear()
+            asyncio.get_running_loop().call_later(_INSTANT, self._is_settled.set)
+        while self._unannounced:
+            self._stage.submit(self._unannounced.popitem()[1])
+        await self._is_settled.wait()
 
     def _is_slot_contested(self, job: Job) -> bool:
         return not self._quiet_jobs or self._waiting.total() > self._waiting[job.labels.get(PRIORITY_LABEL, "")]
