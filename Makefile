@@ -488,7 +488,7 @@ run: $(VENV)/.runnable ## Serve the living quickstart cluster on LISTEN until Ct
 	@exec $(BIN)/berth-server serve --cluster $(CLUSTER) --play --listen $(LISTEN) --welcome
 
 .PHONY: screenshots
-screenshots: venv ## Regenerate the pictures of berth ui in docs/images; needs Chromium (make packages)
+screenshots: venv ## Regenerate the pictures of berth ui and berth history in docs/images; needs Chromium (make packages)
 	@$(BIN)/python -m testkit.ui.screenshots
 
 $(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(BIN)/python

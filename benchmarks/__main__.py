@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from benchmarks.commands.linting import linting
+from benchmarks.commands.past_runs import past_runs
 from benchmarks.commands.reading import reading
 from benchmarks.commands.starting import starting
 from benchmarks.in_process.backlog import backlogs
@@ -65,6 +66,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "steering": steering,
     "linting": linting,
     "reading": reading,
+    "past-runs": past_runs,
     "starting": starting,
 }
 

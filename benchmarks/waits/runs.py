@@ -3,7 +3,7 @@
 from benchmarks.waits.work import Job, Starts, Work
 from berth_server.app.embedded.history.replay import replay
 from berth_server.config.file import Config
-from berth_server.inspection.history import jobs as past
+from berth_server.inspection.history.jobs import PastJob, PastPool, PastStep
 from berth_server.objects.priority_classes import PRIORITY_LABEL, BasePriorityClass
 from berth_server.objects.resources import ObjectMeta
 
@@ -13,17 +13,17 @@ _ORIGIN = 1_767_225_600
 
 def replay_runs(work: Work, config: Config) -> Starts:
     """Return when Berth starts each Run."""
-    pool = past.Pool("ns", "py", len(work.hosts), {"runs": work.units})
+    pool = PastPool("ns", "py", len(work.hosts), {"runs": work.units})
     classes = [BasePriorityClass(ObjectMeta(f"p{value}"), value) for value in {job.priority for job in work.jobs}]
     jobs = [_as_recorded(str(number), job, work.end, config.share_by) for number, job in enumerate(work.jobs)]
     played = zip(work.jobs, (job.steps[0] for job in replay(jobs, pool, classes, config)), strict=True)
     return {job: round(run.start - _ORIGIN) for job, run in played if run.pod and run.start - _ORIGIN <= work.end}
 
 
-def _as_recorded(name: str, job: Job, end: float, team_label: str) -> past.Job:
+def _as_recorded(name: str, job: Job, end: float, team_label: str) -> PastJob:
     slots = 1 if job.mode == "session" else job.units
     spec = {"runtime": "py", "mode": {job.mode: {}}, "resources": {"requests": {"runs": slots}}}
     labels = {PRIORITY_LABEL: f"p{job.priority}"} | ({team_label: job.team} if team_label and job.team else {})
     created = _ORIGIN + job.submitted
-    run = past.Step(name, created, created, created + min(job.seconds, end), pod="any")
-    return past.Job(name, name, "ns", spec, [run], labels, is_plain=job.units == 1)
+    run = PastStep(name, created, created, created + min(job.seconds, end), pod="any")
+    return PastJob(name, name, "ns", spec, [run], labels, is_plain=job.units == 1)

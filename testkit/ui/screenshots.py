@@ -5,7 +5,9 @@ from io import BytesIO
 from PIL import Image
 
 from berth.ui.pages.what_if import link
+from testkit.cli import berth
 from testkit.e2e.process import serving
+from testkit.history.played import EXAMPLE
 from testkit.paths import ROOT
 from testkit.ui import racks
 from testkit.ui.browser import chromium, ui
@@ -35,12 +37,20 @@ def main() -> None:
         for name, (path, height) in SHOTS.items():
             browser.emulate(WIDTH, height, "light", SCALE)
             browser.open(served, path)
-            image = Image.open(BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
-            target = ROOT / "docs" / "images" / f"ui-{name}.png"
-            image.quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=2, dither=Image.Dither.NONE).save(
-                target, optimize=True
-            )
-            print(f"{target.relative_to(ROOT)}: {target.stat().st_size // 1000} kB")
+            _save(browser, f"ui-{name}")
+
+        page = ROOT / "build" / "history.html"
+        berth("history", "--fewest-pods", f"--cluster={EXAMPLE}", f"--html={page}")
+        browser.emulate(1040, 900, "light", SCALE)
+        browser.driver.get(page.as_uri())
+        _save(browser, "history")
+
+
+def _save(browser, name: str) -> None:
+    image = Image.open(BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
+    target = ROOT / "docs" / "images" / f"{name}.png"
+    image.quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=2, dither=Image.Dither.NONE).save(target, optimize=True)
+    print(f"{target.relative_to(ROOT)}: {target.stat().st_size // 1000} kB")
 
 
 if __name__ == "__main__":

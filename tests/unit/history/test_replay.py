@@ -117,7 +117,7 @@ def test_a_configuration_applies(tmp_path, config, want):
         pytest.param([past_run("a", 0, 0, 9, resources=GPU)], "requests 1 gpu.*add `pods`", id="no Pods"),
         pytest.param([past_run("a", 0, resources=GPU), *pods(1)], "requests 1 gpu.*--since", id="still waiting"),
         pytest.param([past_run("a", 0, 0, 9, resources={"requests": {"runs": 2}}), *pods(3)], "2 runs", id="large"),
-        pytest.param([past_run("a", 0, 0, 9, timeout="soon"), *pods(1)], "spec.timeout", id="an invalid spec"),
+        pytest.param([past_run("a", 0, 0, 9, affinity=[1]), *pods(1)], "spec.affinity", id="an invalid spec"),
     ],
 )
 def test_work_that_can_never_start_is_refused(tmp_path, objects, want):

@@ -3,10 +3,12 @@
 from collections.abc import Mapping, Sequence
 
 from berth_server.inspection.history.figures import between, holders, waits_of
-from berth_server.inspection.history.jobs import JSON, Job, Pool
+from berth_server.inspection.history.jobs import JSON, PastJob, PastPool
 
 
-def describe_build(own: Sequence[Job], created: float, pools: Mapping[str, tuple[Pool, Sequence[Job]]]) -> JSON:
+def describe_build(
+    own: Sequence[PastJob], created: float, pools: Mapping[str, tuple[PastPool, Sequence[PastJob]]]
+) -> JSON:
     """Follow the jobs that decided the end of `own`. `pools` has each Runtime's pool and all its jobs, by name."""
     path = _longest_path(own)
     end = path[-1].end
@@ -27,10 +29,10 @@ def describe_build(own: Sequence[Job], created: float, pools: Mapping[str, tuple
     return whole | totals | {"betweenStepsSeconds": max(whole["seconds"] - sum(totals.values()), 0), "path": rows}
 
 
-def _longest_path(jobs: Sequence[Job]) -> list[Job]:
+def _longest_path(jobs: Sequence[PastJob]) -> list[PastJob]:
     """Go back from the job that ended last, each time to the one that ended last of those that it needed."""
     by_key = {job.key: job for job in jobs}
-    path: list[Job] = []
+    path: list[PastJob] = []
     while jobs:
         path.append(max(jobs, key=lambda job: job.end))
         jobs = [by_key[need] for need in path[-1].needs if need in by_key]

@@ -14,15 +14,15 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from berth_server.inspection.history.jobs import Job, Pool, Span, merged
+from berth_server.inspection.history.jobs import PastJob, PastPool, Span, merged
 from berth_server.objects.frozen import Frozen
 
 _LONG: Final = 10
 """In seconds. A free slot that is not used for this long needs an explanation."""
 _HARMLESS_JOBS: Final = 2
 _HARMLESS_SHARE: Final = 0.02
-_CHANCE_SHARE: Final = 0.03
-"""One changed placement changes all later ones. So with sessions, a complete record can replay 4 points better."""
+_CHANCE_SHARE: Final = 0.3
+"""One changed placement changes all later ones. So beside sessions, chance alone saves this share of the late jobs."""
 _INCIDENT_SHARE: Final = 0.03
 """The share of all jobs that one incident may hit in addition."""
 
@@ -40,7 +40,7 @@ def is_harmless(affected: float, total: int) -> bool:
     return affected <= max(_HARMLESS_JOBS, _HARMLESS_SHARE * total)
 
 
-def unexplained_waits(jobs: Sequence[Job], pool: Pool) -> Unexplained | None:
+def unexplained_waits(jobs: Sequence[PastJob], pool: PastPool) -> Unexplained | None:
     """Make the first check. Return None if every wait has its explanation."""
     waits = dict(_waits_for_free_pods(jobs, pool))
     if not waits:
@@ -53,20 +53,22 @@ def unexplained_waits(jobs: Sequence[Job], pool: Pool) -> Unexplained | None:
     return Unexplained(waits, periods[worst], is_gap=not is_harmless(len(waits) - forgiven, total))
 
 
-def is_better_than_itself(jobs: Sequence[Job], within: float, forgiven: Collection[str], replay: Iterable[Job]) -> bool:
+def is_better_than_itself(
+    jobs: Sequence[PastJob], within: float, forgiven: Collection[str], replay: Iterable[PastJob]
+) -> bool:
     """Make the second check. `forgiven` are the keys of an incident's jobs."""
-    late_in_replay = {job.key for job in replay if job.wait > within}
-    comparable = (job for job in jobs if job.is_placed_by_berth and _is_evidence(job) and job.key not in forgiven)
-    gain = sum((job.wait > within) - (job.key in late_in_replay) for job in comparable)
-    total = sum(job.is_counted for job in jobs)
-    return not is_harmless(gain - _CHANCE_SHARE * total, total)
+    evidence = (job for job in jobs if job.is_placed_by_berth and _is_evidence(job))
+    comparable = {job.key: job for job in evidence if job.key not in forgiven}
+    late = sum(job.wait > within for job in comparable.values())
+    late_in_replay = sum(job.wait > within for job in replay if job.key in comparable)
+    return not is_harmless(late - late_in_replay - _CHANCE_SHARE * late, sum(job.is_counted for job in jobs))
 
 
-def _is_evidence(job: Job) -> bool:
+def _is_evidence(job: PastJob) -> bool:
     return job.is_counted and not any(step.is_retry for step in job.steps)
 
 
-def _waits_for_free_pods(jobs: Sequence[Job], pool: Pool) -> Iterator[tuple[str, Span]]:
+def _waits_for_free_pods(jobs: Sequence[PastJob], pool: PastPool) -> Iterator[tuple[str, Span]]:
     """Berth may keep a slot free for a larger Run, but no whole Pod. kruntimes keeps none, but ties jobs to Pods."""
     loads = _loads_by_pod(jobs, pool)
     with_room = {pod: _long_spans_below(pool.slots, changes) for pod, changes in loads.items()}
@@ -81,7 +83,7 @@ def _waits_for_free_pods(jobs: Sequence[Job], pool: Pool) -> Iterator[tuple[str,
                 yield job.key, (step.created, step.start)
 
 
-def _loads_by_pod(jobs: Iterable[Job], pool: Pool) -> dict[str, Counter[float]]:
+def _loads_by_pod(jobs: Iterable[PastJob], pool: PastPool) -> dict[str, Counter[float]]:
     """Return by how many slots the load of each Pod changes at each time. The first and last times bound its life."""
     loads: defaultdict[str, Counter[float]] = defaultdict(Counter)
     for pod, life in pool.ready.items():
@@ -94,7 +96,7 @@ def _loads_by_pod(jobs: Iterable[Job], pool: Pool) -> dict[str, Counter[float]]:
     return loads
 
 
-def _uses_of(job: Job) -> Iterator[tuple[str, float, float, int]]:
+def _uses_of(job: PastJob) -> Iterator[tuple[str, float, float, int]]:
     first = job.steps[0]
     if job.is_placed_by_berth:
         yield first.pod, first.start - first.claim, job.end, job.slots  # it keeps its slot between the steps

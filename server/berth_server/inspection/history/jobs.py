@@ -15,7 +15,7 @@ JSON = dict[str, Any]
 Span = tuple[float, float]
 
 
-class Step(Mutable, gc=False):
+class PastStep(Mutable, gc=False):
     """One Run. Without a `pod` it never started, and both `start` and `end` are when it stopped waiting."""
 
     name: str
@@ -31,7 +31,7 @@ class Step(Mutable, gc=False):
     """Whether its `end` is only the end of the record."""
 
 
-class Job(Mutable, gc=False):
+class PastJob(Mutable, gc=False):
     """Steps that run one after another on one Runtime Pod."""
 
     key: str
@@ -39,7 +39,7 @@ class Job(Mutable, gc=False):
     namespace: str
     spec: JSON
     """What a scheduler reads of its first Run."""
-    steps: list[Step]
+    steps: list[PastStep]
     labels: dict[str, str] = msgspec.field(default_factory=dict)
     """With those that it inherits."""
     annotations: Mapping[str, str] | None = None
@@ -85,7 +85,7 @@ class Job(Mutable, gc=False):
         return self.team or (f"workflowrun/{self.root}" if self.root else f"{self.mode}s")
 
 
-class Pool(Frozen):
+class PastPool(Frozen):
     """The Runtime Pods of one Runtime, which are taken to be alike."""
 
     namespace: str
@@ -102,7 +102,7 @@ class Pool(Frozen):
         """Of one Pod."""
         return self.capacity[SLOTS]
 
-    def has(self, job: Job) -> bool:
+    def has(self, job: PastJob) -> bool:
         """Whether the job is one of this Runtime."""
         return job.namespace == self.namespace and job.spec["runtime"] == self.runtime
 
@@ -113,7 +113,7 @@ class Period(Frozen):
     since: float = -math.inf
     until: float = math.inf
 
-    def select(self, jobs: Sequence[Job]) -> list[Job]:
+    def select(self, jobs: Sequence[PastJob]) -> list[PastJob]:
         """Return the jobs of the period, and as uncounted ones those that ran or waited beside them."""
         inside = [job for job in jobs if self.since <= job.created < self.until]
         if len(inside) in (0, len(jobs)):
@@ -124,7 +124,7 @@ class Period(Frozen):
         return [*map(_uncounted, before), *inside, *map(_uncounted, after)]
 
 
-def _uncounted(job: Job) -> Job:
+def _uncounted(job: PastJob) -> PastJob:
     return msgspec.structs.replace(job, is_counted=False)
 
 

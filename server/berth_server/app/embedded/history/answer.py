@@ -7,20 +7,20 @@ from datetime import datetime
 from typing import Final
 
 from berth.durations import span
-from berth_server.app.embedded.history.record import Record
-from berth_server.app.embedded.history.sources import EXPORT, Origin, read
+from berth_server.app.embedded.history.record import PastRecord
+from berth_server.app.embedded.history.sources import EXPORT, RecordSource, read
 from berth_server.app.errors import StartError
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config
 from berth_server.config.loading import load_config
 from berth_server.inspection.history import figures, gaps
 from berth_server.inspection.history.build import describe_build
-from berth_server.inspection.history.jobs import JSON, Job, Period, timestamp
+from berth_server.inspection.history.jobs import JSON, PastJob, Period, timestamp
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.plural import counted, joined
 
-__all__ = ["Origin", "Question", "StartError", "answer"]
+__all__ = ["HistoryQuestion", "RecordSource", "StartError", "answer"]
 
 _TEAM_LABEL: Final = "berth.dev/team"
 _MOST_REPLAYED_RUNS: Final = 20_000
@@ -30,7 +30,7 @@ _DELETED: Final = (
 )
 
 
-class Question(Frozen):
+class HistoryQuestion(Frozen):
     """The arguments of `berth history`. A number in `since` or `until` is the seconds before the end of the record."""
 
     kind: str = "runtime"
@@ -48,11 +48,11 @@ class Question(Frozen):
 
 
 def answer(
-    origin: Origin, question: Question, progress: Callable[[str], None], note: Callable[[str], None]
+    origin: RecordSource, question: HistoryQuestion, progress: Callable[[str], None], note: Callable[[str], None]
 ) -> list[JSON]:
     """`progress` gets a line about the current step, and `note` each remark about the files. Raises StartError."""
     config = _config_of(question, note)
-    record = Record(question.team_label or config.share_by or _TEAM_LABEL)
+    record = PastRecord(question.team_label or config.share_by or _TEAM_LABEL)
     read(origin, record, LoadReporter(progress, note))
     progress("summing up")
     record.finish()
@@ -67,7 +67,7 @@ def answer(
     return [_PoolReport(record, jobs, period, question).make(config, progress) for jobs, period in chosen]
 
 
-def _config_of(question: Question, note: Callable[[str], None]) -> Config:
+def _config_of(question: HistoryQuestion, note: Callable[[str], None]) -> Config:
     """Without a file, a replay is that of the set-up `kruntimes`, which has fair shares."""
     if not question.config_file:
         return Config(share_by=question.team_label or _TEAM_LABEL)
@@ -80,7 +80,7 @@ def _config_of(question: Question, note: Callable[[str], None]) -> Config:
     return replace(config, share_by=config.share_by and (question.team_label or config.share_by))
 
 
-def _choose_runtimes(record: Record, question: Question, where: str) -> list[tuple[list[Job], Period]]:
+def _choose_runtimes(record: PastRecord, question: HistoryQuestion, where: str) -> list[tuple[list[PastJob], Period]]:
     period = Period(_moment(question.since, record.now, -math.inf), _moment(question.until, record.now, math.inf))
     by_runtime = record.by_runtime()
     named = {key: jobs for key, jobs in by_runtime.items() if question.name in ("", key[1])}
@@ -106,7 +106,7 @@ def _moment(given: datetime | float | None, now: float, default: float) -> float
     return given.timestamp() if isinstance(given, datetime) else now - given
 
 
-def _report_on_build(record: Record, question: Question, where: str) -> JSON:
+def _report_on_build(record: PastRecord, question: HistoryQuestion, where: str) -> JSON:
     title = f"{question.kind}/{question.name}"
     found = list(record.builds_named(question.kind, question.name))
     if not found:
@@ -128,7 +128,7 @@ def _report_on_build(record: Record, question: Question, where: str) -> JSON:
     return head | describe_build(own, created, pools) | {"notes": list(dict.fromkeys(notes))}
 
 
-def _notes_on_runs(record: Record, jobs: Sequence[Job]) -> Iterator[str]:
+def _notes_on_runs(record: PastRecord, jobs: Sequence[PastJob]) -> Iterator[str]:
     steps = [step for job in jobs for step in job.steps]
     if unfinished := sum(step.is_unfinished for step in steps):
         yield f"{counted(unfinished, 'Run')} had not ended by {timestamp(record.now)}. Times count until then."
@@ -139,7 +139,7 @@ def _notes_on_runs(record: Record, jobs: Sequence[Job]) -> Iterator[str]:
 class _PoolReport:
     """The report on one Runtime."""
 
-    def __init__(self, record: Record, jobs: list[Job], period: Period, question: Question) -> None:
+    def __init__(self, record: PastRecord, jobs: list[PastJob], period: Period, question: HistoryQuestion) -> None:
         self._record = record
         self._question = question
         self._notes: list[str] = []
@@ -196,7 +196,7 @@ class _PoolReport:
             "notes": self._notes,
         }
 
-    def _summary(self, pods: int, jobs: Sequence[Job], *, is_replay: bool) -> JSON:
+    def _summary(self, pods: int, jobs: Sequence[PastJob], *, is_replay: bool) -> JSON:
         return {"pods": pods} | figures.summary(jobs, self._period, self._question.within, is_replay=is_replay)
 
     def _check_record(self) -> None:
@@ -220,7 +220,7 @@ class _PoolReport:
         else:
             self._notes.append(f"{waited}, {when}. A replay does not repeat that.")
 
-    def _what_if(self, config: Config, progress: Callable[[str], None]) -> tuple[dict[int, list[Job]], JSON]:
+    def _what_if(self, config: Config, progress: Callable[[str], None]) -> tuple[dict[int, list[PastJob]], JSON]:
         """Return the jobs as they would have run at each size, and the fields about the fewest Pods."""
         from berth_server.app.embedded.history.what_if import WhatIf  # noqa: PLC0415 - loads the whole scheduler
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import structs
 
 from berth_server.app.embedded.history.objects import PastCondition, PastRun, PastStatus, seconds_at
-from berth_server.inspection.history.jobs import Job, Pool, Step
+from berth_server.inspection.history.jobs import PastJob, PastPool, PastStep
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, WorkflowJobStatus, WorkflowRun, WorkflowStatus
 from berth_server.kinds.run.spec import DEFAULT_REQUESTS, parse_spec
@@ -29,7 +29,7 @@ _SCHEDULED_BY: Final = ("runtime", "resources", "affinity", "workspace", "timeou
 _NOT_REPLAYED: Final = {PLACED_BY, GROUP_ANNOTATION, JOB_LABEL, ACTION_STEP_LABEL, _LAST_APPLIED}
 
 
-class Record:
+class PastRecord:
     """Add all objects in any order, and then call `finish`."""
 
     def __init__(self, team_label: str) -> None:
@@ -37,9 +37,9 @@ class Record:
         self.now = 0.0
         """When the record was taken. What had not ended by then counts until then."""
         self.classes: list[BasePriorityClass] = []
-        self.jobs: list[Job] = []
+        self.jobs: list[PastJob] = []
         """The oldest first."""
-        self._jobs: dict[str, Job] = {}
+        self._jobs: dict[str, PastJob] = {}
         self._pods: defaultdict[tuple[str, str], list[tuple[Candidate, float]]] = defaultdict(list)
         """The Pods of each Runtime, each with the time since which it is ready."""
         self._workflows: dict[str, WorkflowRun] = {}
@@ -142,11 +142,11 @@ class Record:
                 found.extend(inner for inner, _ in self._jobs_of(self._called[key]))
         return found
 
-    def lacks_workflow(self, job: Job) -> bool:
+    def lacks_workflow(self, job: PastJob) -> bool:
         """Whether the record lacks the WorkflowRun of a job, and with it the job's team and needs."""
         return bool(job_name(job.key)) and workflow_uid(job.key) not in self._workflows
 
-    def builds_named(self, kind: str, name: str) -> Iterator[tuple[str, float, list[Job]]]:
+    def builds_named(self, kind: str, name: str) -> Iterator[tuple[str, float, list[PastJob]]]:
         """Yield the namespace, the creation and the jobs of each such Run, or WorkflowRun with those that it calls."""
         for job in self.jobs if kind == "run" else ():
             for step in (step for step in job.steps if step.name == name):
@@ -157,14 +157,14 @@ class Record:
                 jobs = [job for job in self.jobs if job.key in keys]
                 yield workflow.metadata.namespace, seconds_at(workflow.metadata.creation_timestamp), jobs
 
-    def by_runtime(self) -> dict[tuple[str, str], list[Job]]:
+    def by_runtime(self) -> dict[tuple[str, str], list[PastJob]]:
         """Return the jobs by their namespace and Runtime."""
         jobs = defaultdict(list)
         for job in self.jobs:
             jobs[job.namespace, job.spec["runtime"]].append(job)
         return dict(sorted(jobs.items()))
 
-    def pool_of(self, jobs: Sequence[Job], notes: list[str]) -> Pool:
+    def pool_of(self, jobs: Sequence[PastJob], notes: list[str]) -> PastPool:
         """Return the pool of one Runtime's jobs, and give its sessions all slots of a Pod.
 
         Today's Pods count if the record has them, because the Runs show only the Pods that were used.
@@ -175,20 +175,22 @@ class Record:
         today = self._pods.get((namespace, runtime), [])
         if not today:
             notes.append("The record has no Pods of this Runtime, so its size is the most that the Runs show.")
-            pool = Pool(namespace, runtime, seen_pods, {SLOTS: seen_slots})
+            pool = PastPool(namespace, runtime, seen_pods, {SLOTS: seen_slots})
         else:
             newest, last_change = max(today, key=lambda pair: pair[1])
             if seen_pods > len(today) or last_change > jobs[0].created:
                 notes.append(f"The size is today's, and may have changed. The Runs used up to {seen_pods} at one time.")
             ready = {pod.name: (since, self.now) for pod, since in today if since and not pod.unavailable}
-            pool = Pool(namespace, runtime, len(today), newest.capacity or {SLOTS: seen_slots}, newest.labels, ready)
+            pool = PastPool(
+                namespace, runtime, len(today), newest.capacity or {SLOTS: seen_slots}, newest.labels, ready
+            )
         for job in jobs:
             if job.mode == "session":
                 job.slots = pool.slots
         return pool
 
 
-def _most_seen(jobs: Iterable[Job]) -> tuple[int, int]:
+def _most_seen(jobs: Iterable[PastJob]) -> tuple[int, int]:
     """Return the most Pods that were in use at one time, and the most slots of one Pod."""
     uses = defaultdict(list)
     for job in jobs:
@@ -210,12 +212,12 @@ def _highest(spans: Iterable[tuple[float, float, int]]) -> int:
     return max([tallest, *accumulate(changes[time] for time in sorted(changes))])
 
 
-def _step_of(run: PastRun) -> Step:
+def _step_of(run: PastRun) -> PastStep:
     """A start or an end that the Run does not have yet is 0."""
     metadata = run.metadata
     status = run.status or PastStatus()
     end = status.completion_time.timestamp() if status.completion_time else seconds_at(metadata.deletion_timestamp)
-    step = Step(metadata.name, seconds_at(metadata.creation_timestamp), 0, end, is_unfinished=not end)
+    step = PastStep(metadata.name, seconds_at(metadata.creation_timestamp), 0, end, is_unfinished=not end)
     step.is_retry = (status.attempt or 1) > 1
     # A Run that waits for its next attempt may still show the start of the last.
     if status.start_time and status.phase not in ("Pending", "Scheduled"):
@@ -233,14 +235,14 @@ def _scheduled(run: PastRun) -> PastCondition:
     return next((each for each in conditions or () if each.type == "Scheduled"), PastCondition())
 
 
-def _job_of(run: PastRun, key: str) -> Job:
+def _job_of(run: PastRun, key: str) -> PastJob:
     metadata = run.metadata
     parsed = parse_spec(run.spec)
     mode = parsed.mode or "task"
     spec = {name: value for name in _SCHEDULED_BY if (value := getattr(run.spec, name))}
     spec["mode"] = {mode: {"idleTimeoutSeconds": int(parsed.ends_when_idle)}}  # without a task's arguments
     workflow = metadata.workflow.partition("/")[2] if job_name(key) else ""
-    job = Job(key, job_name(key) or metadata.name, metadata.namespace, spec, [], mode=mode, workflow=workflow)
+    job = PastJob(key, job_name(key) or metadata.name, metadata.namespace, spec, [], mode=mode, workflow=workflow)
 
     # A replay has no caller and no PodGroup, for which a Run would wait. kubectl's annotation has the Run's source.
     labels = metadata.labels or {}

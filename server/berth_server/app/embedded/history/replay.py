@@ -17,9 +17,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from berth_server.app.embedded.history.stage import Stage
+from berth_server.app.embedded.history.stage import ReplayStage
 from berth_server.config.file import Config
-from berth_server.inspection.history.jobs import Job, Pool, Step
+from berth_server.inspection.history.jobs import PastJob, PastPool, PastStep
 from berth_server.objects.priority_classes import PRIORITY_LABEL, BasePriorityClass
 from berth_server.objects.virtual_time import VirtualLoop
 
@@ -29,14 +29,14 @@ _STALL_SECONDS: Final = 600
 
 
 def replay(
-    jobs: Sequence[Job],
-    pool: Pool,
+    jobs: Sequence[PastJob],
+    pool: PastPool,
     classes: Iterable[BasePriorityClass],
     config: Config,
-    goes_on: Callable[[Job], bool] = lambda _job: True,
+    goes_on: Callable[[PastJob], bool] = lambda _job: True,
     *,
     may_skip: bool = True,
-) -> list[Job]:
+) -> list[PastJob]:
     """Return the pool's jobs with their new times. Those of other Runtimes only delay the jobs that need them.
 
     `jobs` must be in the order of their creation. `goes_on` gets each job at its end. If it returns False, the replay
@@ -47,7 +47,7 @@ def replay(
     is_simple = all(job.is_plain for job in own) and config.profiles == Config().profiles
     played = {}
 
-    async def play(job: Job, player: _Player) -> None:
+    async def play(job: PastJob, player: _Player) -> None:
         if not pool.has(job):
             await asyncio.sleep(job.end - job.created)
             return
@@ -56,7 +56,7 @@ def replay(
             raise _StopError
 
     async def play_all() -> None:
-        stage = Stage(pool, classes, config, origin=jobs[0].created)
+        stage = ReplayStage(pool, classes, config, origin=jobs[0].created)
         player = _Player(stage, own, pool.pods * pool.slots if may_skip and is_simple else 0)
         async with stage.scheduling():
             await _start_in_order(jobs, lambda job: play(job, player))
@@ -73,7 +73,7 @@ class _StopError(Exception):
     """Ends the tasks of all jobs."""
 
 
-async def _start_in_order(jobs: Sequence[Job], play: Callable[[Job], Awaitable[None]]) -> None:
+async def _start_in_order(jobs: Sequence[PastJob], play: Callable[[PastJob], Awaitable[None]]) -> None:
     """Start each job that needs no other at its recorded time, and the others once their needs have ended."""
     ends = {job.key: job.end for job in jobs}
     missing = {job.key: ends.keys() & job.needs for job in jobs}
@@ -82,7 +82,7 @@ async def _start_in_order(jobs: Sequence[Job], play: Callable[[Job], Awaitable[N
         for need in missing[job.key]:
             followers[need].append(job)
 
-    async def play_and_follow(job: Job, delay: float) -> None:
+    async def play_and_follow(job: PastJob, delay: float) -> None:
         await asyncio.sleep(delay)
         await play(job)
         for number, follower in enumerate(followers[job.key]):
@@ -102,20 +102,20 @@ async def _start_in_order(jobs: Sequence[Job], play: Callable[[Job], Awaitable[N
 class _Player:
     """Plays the steps of each job. With no `quiet_jobs` it skips nothing."""
 
-    def __init__(self, stage: Stage, jobs: Iterable[Job], quiet_jobs: int) -> None:
+    def __init__(self, stage: ReplayStage, jobs: Iterable[PastJob], quiet_jobs: int) -> None:
         self._stage = stage
         self._quiet_jobs = quiet_jobs
         steps = [step for job in jobs for step in job.steps]
         self._usual_seconds = median([step.end - step.start for step in steps if step.pod] or [0])
         self._jobs_present = 0
-        self._unannounced: dict[str, Job] = {}
+        self._unannounced: dict[str, PastJob] = {}
         self._is_settled = asyncio.Event()
         self._is_settled.set()
         self._waiting: Counter[str | None] = Counter()
         """The waiting first steps by their priority class, and under None all other waiting Runs."""
         self._last_end = stage.now()
 
-    async def play(self, job: Job) -> list[Step]:
+    async def play(self, job: PastJob) -> list[PastStep]:
         """Return the job's steps with their new times."""
         stage = self._stage
         self._jobs_present += 1
@@ -146,10 +146,10 @@ class _Player:
             self._stage.submit(self._unannounced.popitem()[1])
         await self._is_settled.wait()
 
-    def _is_slot_contested(self, job: Job) -> bool:
+    def _is_slot_contested(self, job: PastJob) -> bool:
         return not self._quiet_jobs or self._waiting.total() > self._waiting[job.labels.get(PRIORITY_LABEL, "")]
 
-    async def _play_step(self, job: Job, step: Step) -> Step:
+    async def _play_step(self, job: PastJob, step: PastStep) -> PastStep:
         stage = self._stage
         created = stage.now()
         if job.key not in self._unannounced and not stage.has_run(job):
@@ -162,7 +162,7 @@ class _Player:
         await asyncio.sleep(end - stage.now())
         return replace(step, created=created, start=start, end=end, pod=step.pod or "?")
 
-    async def _await_start(self, job: Job, step: Step) -> bool:
+    async def _await_start(self, job: PastJob, step: PastStep) -> bool:
         """Submit a Run, and return whether it gets a Pod. One that was withdrawn waits only as long as it did."""
         kind = job.labels.get(PRIORITY_LABEL, "") if job.workflow and step is job.steps[0] else None
         patience = step.start - step.created + (_STALL_SECONDS if step.pod else _INSTANT)

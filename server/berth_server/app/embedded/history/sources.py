@@ -1,4 +1,4 @@
-"""Reads the objects of a history from files or from a cluster, and hands them to a `Record` one by one."""
+"""Reads the objects of a history from files or from a cluster, and hands them to a `PastRecord` one by one."""
 
 import asyncio
 import sys
@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import structs
 
 from berth_server.app.embedded.history.objects import PastRun, history_scheme
-from berth_server.app.embedded.history.record import Record
+from berth_server.app.embedded.history.record import PastRecord
 from berth_server.app.errors import StartError
 from berth_server.inspection.history.jobs import timestamp
 from berth_server.kinds.run.objects import RUN
@@ -25,7 +25,7 @@ EXPORT: Final = "kubectl get runs,workflowruns,pods,priorityclasses -o json"
 _TOO_LARGE: Final = "read the cluster itself with --cluster kubernetes, or export one namespace"
 
 
-class Origin(Frozen):
+class RecordSource(Frozen):
     """Where the history is: in `files`, or without any in the cluster of a kubeconfig."""
 
     files: Sequence[str] = ()
@@ -38,7 +38,7 @@ class Origin(Frozen):
     timeout: float = 10
 
 
-def read(origin: Origin, record: Record, reporter: LoadReporter) -> None:
+def read(origin: RecordSource, record: PastRecord, reporter: LoadReporter) -> None:
     """Add the objects to the record. Raises StartError."""
     if not origin.files:
         asyncio.run(_read_cluster(origin, record, reporter.progress))
@@ -54,7 +54,7 @@ def read(origin: Origin, record: Record, reporter: LoadReporter) -> None:
         raise StartError(str(error)) from None
 
 
-def _read_files(origin: Origin, reporter: LoadReporter) -> Iterable[Resource]:
+def _read_files(origin: RecordSource, reporter: LoadReporter) -> Iterable[Resource]:
     """Return the newest version of each object. Exports may overlap, and a saved watch has every version."""
     scheme = history_scheme()
     reader = BundleReader(scheme, reporter, _TOO_LARGE)
@@ -96,7 +96,7 @@ def _without_version(manifest: ManifestObject) -> JSON:
     return whole | {"metadata": whole["metadata"] | {"resourceVersion": ""}}
 
 
-async def _read_cluster(origin: Origin, record: Record, progress: Callable[[str], None]) -> None:
+async def _read_cluster(origin: RecordSource, record: PastRecord, progress: Callable[[str], None]) -> None:
     """Decode page by page, so that only the record stays in memory."""
     # aiohttp is slow to load, and files do not need it.
     from berth_server.app.embedded import kubernetes  # noqa: PLC0415
@@ -130,7 +130,7 @@ async def _read_cluster(origin: Origin, record: Record, progress: Callable[[str]
                     raise StartError(listed.failure or _why_no_runs(origin, listed.absent))
 
 
-def _why_no_runs(origin: Origin, absence: Absence | None) -> str:
+def _why_no_runs(origin: RecordSource, absence: Absence | None) -> str:
     if absence is not Absence.FORBIDDEN:
         return "the cluster has no Runs of kruntimes; check the context of your kubeconfig"
     if origin.namespace:

@@ -20,7 +20,7 @@ from berth_server.config.file import OFF, Config, GroupsConfig, PodsConfig
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.inspection.history.jobs import JSON, Job, Pool, timestamp
+from berth_server.inspection.history.jobs import JSON, PastJob, PastPool, timestamp
 from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNTIME_LABEL, RUNTIMED_READY, WORKSPACES
 from berth_server.kinds.run.workflow_run import JOB_LABEL, STEP_LABEL, UID_LABEL
 from berth_server.kube.memory.store import EmbeddedStore
@@ -38,13 +38,13 @@ _SETTINGS: Final = Settings(cluster="-", metrics_listen=None)
 _DAY: Final = 86400
 
 
-class Stage:
+class ReplayStage:
     """The Runtime Pods are alike, and never fail or leave. Time begins at `origin`.
 
     The scheduler treats jobs separately, so each job of a Workflow gets a WorkflowRun of its own.
     """
 
-    def __init__(self, pool: Pool, classes: Iterable[BasePriorityClass], config: Config, origin: float) -> None:
+    def __init__(self, pool: PastPool, classes: Iterable[BasePriorityClass], config: Config, origin: float) -> None:
         """Raises StartError if the configuration names a plugin that does not exist."""
         self._pool = pool
         self._queue = config.queue
@@ -100,7 +100,7 @@ class Stage:
         """Return the virtual time, in seconds since the epoch."""
         return self._clock.wall() / SECOND
 
-    def submit(self, job: Job) -> asyncio.Future[None]:
+    def submit(self, job: PastJob) -> asyncio.Future[None]:
         """Create the job's next Run, and return a future that ends with its bind."""
         runs = self._runs.setdefault(job.key, [])
         name = runs[0].partition("-")[0] if runs else next(self._numbers)
@@ -137,26 +137,26 @@ class Stage:
         if update.after and update.after.assigned and (bind := self._binds.pop(update.after.name, None)):
             bind.set_result(None)
 
-    def has_run(self, job: Job) -> bool:
+    def has_run(self, job: PastJob) -> bool:
         """Whether the job has a Run that has not ended."""
         return job.key in self._active
 
-    async def start_run(self, job: Job) -> None:
+    async def start_run(self, job: PastJob) -> None:
         """Mark the job's Run as started."""
         await self._set_status(job, phase="Running", startTime=timestamp(self.now()))
 
-    async def end_run(self, job: Job) -> None:
+    async def end_run(self, job: PastJob) -> None:
         """End the job's Run, if it has one."""
         if self.has_run(job):
             self._active.remove(job.key)
             await self._set_status(job, phase="Succeeded")
 
-    async def _set_status(self, job: Job, **status: str) -> None:
+    async def _set_status(self, job: PastJob, **status: str) -> None:
         name = self._runs[job.key][-1]
         self._binds.pop(name, None)
         await self._store.apply(PatchObject(RUN, self._pool.namespace, name, "", 0, {"status": status}, "status"))
 
-    async def remove(self, job: Job) -> None:
+    async def remove(self, job: PastJob) -> None:
         """Delete the job's objects, which frees its slot."""
         self._active.discard(job.key)
         runs = self._runs.pop(job.key, [])

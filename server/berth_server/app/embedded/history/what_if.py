@@ -11,12 +11,12 @@ import msgspec
 
 from berth.amounts import amount
 from berth.durations import span
-from berth_server.app.embedded.history.record import Record
+from berth_server.app.embedded.history.record import PastRecord
 from berth_server.app.embedded.history.replay import replay
 from berth_server.app.errors import StartError
 from berth_server.config.file import Config
 from berth_server.inspection.history import gaps
-from berth_server.inspection.history.jobs import Job, Pool
+from berth_server.inspection.history.jobs import PastJob, PastPool
 from berth_server.kinds.run.objects import RunSpec
 from berth_server.kinds.run.spec import parse_spec
 from berth_server.objects.plural import counted, joined
@@ -31,9 +31,9 @@ class WhatIf:
 
     def __init__(
         self,
-        record: Record,
-        jobs: Sequence[Job],
-        pool: Pool,
+        record: PastRecord,
+        jobs: Sequence[PastJob],
+        pool: PastPool,
         config: Config,
         within: float,
         progress: Callable[[str], None],
@@ -45,7 +45,7 @@ class WhatIf:
         self._within = within
         self._progress = progress
         self._counted = sum(job.is_counted for job in jobs)
-        self._played: dict[int, list[Job]] = {}
+        self._played: dict[int, list[PastJob]] = {}
         roots = {job.root for job in jobs if job.root}
         of_same_workflows = (job for job in record.jobs if job.root in roots and job.namespace == pool.namespace)
         elsewhere = [job for job in of_same_workflows if not pool.has(job)]
@@ -59,7 +59,7 @@ class WhatIf:
                 fix = "leave it out with --since or --until" if self._pool.labels else "add `pods` to the export"
                 raise StartError(f"Run {job.namespace}/{first.name} could never start in a replay: {problem}; {fix}")
 
-    def _why_impossible(self, job: Job) -> str:
+    def _why_impossible(self, job: PastJob) -> str:
         spec = parse_spec(msgspec.convert(job.spec, RunSpec))
         for resource, units in spec.requests:
             if units > self._pool.capacity.get(resource, 0):
@@ -90,7 +90,7 @@ class WhatIf:
         defaults = Config(share_by=self._record.team_label)
         return self._config == defaults or is_better(self._replay(self._pool.pods, defaults))
 
-    def played_on(self, pods: int) -> list[Job]:
+    def played_on(self, pods: int) -> list[PastJob]:
         """Return the jobs as they would have run on so many Pods."""
         if pods not in self._played:
             self._played[pods] = self._replay(pods, self._config)
@@ -122,16 +122,16 @@ class WhatIf:
         self._played[pods] = played
         return sum(map(self._is_late, played)) <= most_late
 
-    def _is_late(self, job: Job) -> bool:
+    def _is_late(self, job: PastJob) -> bool:
         return job.is_counted and job.wait > self._within
 
-    def _replay(self, pods: int, config: Config, most_late: float = math.inf) -> list[Job]:
+    def _replay(self, pods: int, config: Config, most_late: float = math.inf) -> list[PastJob]:
         began = time.monotonic()
         total = len(self._jobs)
         done = 0
         late = 0
 
-        def goes_on(job: Job) -> bool:
+        def goes_on(job: PastJob) -> bool:
             nonlocal done, late
             done += 1
             late += self._is_late(job)
