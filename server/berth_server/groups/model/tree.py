@@ -57,13 +57,17 @@ class Composite(Frozen):
 Tree = Leaf | Composite
 
 
+def groups_in(tree: Tree) -> Iterator[Tree]:
+    """Yield the groups of a tree in order, parents first."""
+    yield tree
+    if isinstance(tree, Composite):
+        for child in tree.children:
+            yield from groups_in(child)
+
+
 def leaves(tree: Tree) -> Iterator[Leaf]:
     """Yield the leaves of a tree in order."""
-    if isinstance(tree, Leaf):
-        yield tree
-        return
-    for child in tree.children:
-        yield from leaves(child)
+    return (group for group in groups_in(tree) if isinstance(group, Leaf))
 
 
 def seats(tree: Tree) -> list[str]:

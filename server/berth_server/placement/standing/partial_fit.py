@@ -3,13 +3,17 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from typing_extensions import override
+
+from berth_server.groups.algorithm.bounds import regions_large_enough
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import Outcome, Placed
-from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.tree import Composite, Leaf, Tree, groups_in, leaves
 from berth_server.objects.item import Item, Requests
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.rejections import blocking_refusals
+from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.planner import ContextWithExclusions
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.trial import Trial
@@ -29,7 +33,7 @@ async def find_partial_fit(
     if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
-    context = ContextWithExclusions(reader, Trial(reader.state), pause, promised)
+    context = _InLargeDomains(reader, recipient.tree, pause, promised)
     tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
     outcome = await _place_greedily(context, tree)
 
@@ -41,6 +45,27 @@ async def find_partial_fit(
         stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_best_domain)
         outcome = await _place_greedily(context, stricter_tree)
     return outcome.placed
+
+
+class _InLargeDomains(ContextWithExclusions):
+    """Keeps each group out of the domains that can never hold its real minimum, unless no domain can.
+
+    To protect a rack that is too small would send other items to the rack that the gang needs.
+    """
+
+    def __init__(self, reader: Reader, tree: Tree, pause: Pause, excluded: frozenset[str]) -> None:
+        super().__init__(reader, Trial(reader.state), pause, excluded)
+        self._trees = Trees(reader)
+        self._real_groups = {group.uid: group for group in groups_in(tree)}
+
+    @override
+    def regions_for(self, group: Tree, region: Region) -> list[Region]:
+        regions = super().regions_for(group, region)
+        if not group.key:
+            return regions
+        # Excluded candidates count too, because the items that they are promised to will end.
+        large = set(regions_large_enough(self._trees.context(""), self._real_groups[group.uid], region))
+        return [each for each in regions if each in large] if large else regions
 
 
 async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:
