@@ -30,6 +30,8 @@ _GLOBAL_OPTIONS: Final = (
     "--as",
     "--as-group",
 )
+_SUBCOMMANDS: Final = {"lint": "workload lint"}
+"""The commands below a verb, which users may take for verbs."""
 PLUGIN: Final = "kubectl berth"
 """The name of the program in help and errors when it runs as a plugin of kubectl."""
 _GC_THRESHOLD: Final = 200_000
@@ -96,6 +98,8 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def _suggest_verbs(self, mistyped: str) -> str:
+        if mistyped.lower() in _SUBCOMMANDS:
+            return f" Did you mean {_SUBCOMMANDS[mistyped.lower()]!r}?"
         similar = get_close_matches(mistyped.lower(), self._verbs, n=2)
         if not similar:
             return ""

@@ -18,17 +18,18 @@ class NeededClasses(NamedTuple):
 
     classes: list[PriorityClass]
     """The default classes, and each class that the object names. A missing class has a substitute."""
-    missing_names: list[str]
-    """The names of the classes that are not in the input."""
+    newly_missing: dict[str, str]
+    """The name of each class that is not in the input and that no earlier object names, with the field that does."""
 
 
 class PriorityClassIndex:
     """The input's PriorityClasses, indexed by name, and a list of those that set `globalDefault`."""
 
-    __slots__ = ("_by_name", "_defaults")
+    __slots__ = ("_by_name", "_defaults", "_missing_names")
 
     def __init__(self, bodies: Iterable[dict[str, Any]]) -> None:
         self._by_name: dict[str, PriorityClass] = {}
+        self._missing_names: set[str] = set()
         for body in bodies:
             fields = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
             try:
@@ -40,20 +41,24 @@ class PriorityClassIndex:
 
     def needed_by(self, body: dict[str, Any]) -> NeededClasses:
         """Return the classes with which to review an object."""
-        needed = NeededClasses(classes=list(self._defaults), missing_names=[])
+        needed = NeededClasses(classes=list(self._defaults), newly_missing={})
         spec = body.get("spec")
         if not isinstance(spec, dict):
             return needed
 
-        for part in _spec_and_templates(spec):
+        substitutes: dict[str, PriorityClass] = {}
+        for path, part in _spec_and_templates(spec):
             name = part.get("priorityClassName")
             if not isinstance(name, str) or not name or name in _SYSTEM_CLASS_NAMES:
                 continue
             if name in self._by_name:
                 needed.classes.append(self._by_name[name])
-            elif name not in needed.missing_names:
-                needed.missing_names.append(name)
-                needed.classes.append(_substitute_class(name, part))
+                continue
+            substitutes.setdefault(name, _substitute_class(name, part))
+            if name not in self._missing_names:
+                self._missing_names.add(name)
+                needed.newly_missing[name] = f"{path}.priorityClassName"
+        needed.classes.extend(substitutes.values())
         return needed
 
 
@@ -68,13 +73,14 @@ def _substitute_class(name: str, part: dict[str, Any]) -> PriorityClass:
     )
 
 
-def _spec_and_templates(spec: dict[str, Any]) -> Iterable[dict[str, Any]]:
-    """Yield a spec and all templates nested in it."""
-    pending = [spec]
-    while pending:
-        part = pending.pop()
-        yield part
+def _spec_and_templates(spec: dict[str, Any]) -> Iterable[tuple[str, dict[str, Any]]]:
+    """Yield a spec and all templates nested in it, each with its field path."""
+    pending = [("spec", spec)]
+    for path, part in pending:
+        yield path, part
         for field in ("podGroupTemplates", "compositePodGroupTemplates"):
             templates = part.get(field)
             if isinstance(templates, list):
-                pending += [template for template in templates if isinstance(template, dict)]
+                pending += [
+                    (f"{path}.{field}[{at}]", each) for at, each in enumerate(templates) if isinstance(each, dict)
+                ]

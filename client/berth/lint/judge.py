@@ -32,9 +32,9 @@ def validate_object(
     """Yield the errors and warnings that an API server would return for creating the object."""
     body = _without_resource_version(manifest.body)
     needed = classes.needed_by(body)
-    for name in needed.missing_names:
+    for name, field in needed.newly_missing.items():
         message = f"PriorityClass {name} is not in the input; assuming that it exists and matches"
-        yield finding_at(manifest, "spec.priorityClassName", message, "warning")
+        yield finding_at(manifest, field, message, "warning")
 
     answer = target.create(body, identity.api_version, needed.classes)
     yield from _findings_in_answer(manifest, answer, body)

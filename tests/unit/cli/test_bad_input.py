@@ -36,6 +36,7 @@ UNREACHABLE = "127.0.0.1:1"
         ),
         pytest.param(["bind", "a"], "name an item and a candidate, or a --reservation", id="bind-half"),
         pytest.param(["nope"], "No such command 'nope'", id="verb"),
+        pytest.param(["lint", "a.yaml"], "Did you mean 'workload lint'?", id="a subcommand as a verb"),
     ],
 )
 def test_wrong_command_lines(arguments: list[str], want: str) -> None:

@@ -98,6 +98,17 @@ def test_rule_sets_and_single_rules() -> None:
     assert (len(newest.splitlines()), "Kubernetes 1.38" in newest) == (2, False)
 
 
+def test_a_missing_class_gets_one_warning_at_the_first_field_that_names_it() -> None:
+    templates = [{"name": name, "schedulingPolicy": {"basic": {}}, "priorityClassName": "high"} for name in "ab"]
+    workload = pod_group() | {"kind": "Workload", "spec": {"podGroupTemplates": templates}}
+    groups = [pod_group(priorityClassName=name) for name in ("high", "low", "low")]
+    result = _lint("-", text=manifest(workload, *groups))
+    high, low = (line for line in result.stderr.splitlines() if "is not in the input" in line)
+    assert "spec.podGroupTemplates[0].priorityClassName: " in high
+    assert "spec.priorityClassName: " in low
+    assert result.exit_code == 0, result.output
+
+
 def test_classes_of_the_input_are_used_and_others_assumed() -> None:
     """A PriorityClass in the input is used for admission. An unknown class only causes a warning."""
     never = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "never"}}
