@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from berth_server.groups.model.headcount import Headcount, headcount
+from berth_server.groups.model.succeeded import has_succeeded
 from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
@@ -90,7 +91,7 @@ def _conditions_of_subtree(
 
     has_condition = MIN_COUNT_SATISFIED in stored
     min_count = _min_count_condition(group, count, was_scheduled=was_scheduled, has_condition=has_condition)
-    if min_count is not None:
+    if min_count is not None and (count.has_minimum or not has_finished(state, group, count)):
         conditions.append(min_count)
     yield group, conditions
 
@@ -111,9 +112,23 @@ def _min_count_condition(
         return None  # reservations are about to complete the minimum
     if not count.active and not has_condition:
         return None  # the group has never had a scheduled member
-    if not count.active and not count.waiting:
-        return None  # no member runs or waits any more
     what = "members" if group.kind == POD_GROUP else "groups"
     message = f"{count.scheduled} of {count.minimum} required {what} are scheduled"
     reason = BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND
     return OwnCondition(MIN_COUNT_SATISFIED, FALSE, reason, message)
+
+
+def has_finished(state: ClusterState, group: Group, count: Headcount) -> bool:
+    """Whether no member runs or waits any more, and none of the group's minimum is known to be lost."""
+    if count.active or count.reserved or count.waiting:
+        return False
+    if count.has_minimum:
+        return True
+    stored = read_conditions(group.conditions).get(MIN_COUNT_SATISFIED)
+    if group.kind == COMPOSITE_POD_GROUP:  # a child that is deleted takes its record of succeeded members along
+        children = state.groups.children(group)
+        is_satisfied = stored is None or stored.status == TRUE
+        return is_satisfied and all(has_finished(state, child, headcount(state, child)) for child in children)
+    # Declared gangs and other schedulers' groups have no such record, so their deleted members may have succeeded.
+    has_record = stored is not None and not group.is_declared_gang
+    return not has_record and all(has_succeeded(state.items[uid]) for uid in state.groups.linked(group))

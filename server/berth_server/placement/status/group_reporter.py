@@ -21,31 +21,33 @@ from typing import Final
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.outcome import Outcome
-from berth_server.groups.model.relatives import all_below, topmost_group_of
+from berth_server.groups.model.relatives import all_below, leaf_of_member, topmost_group_of
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import (
     INITIALLY_SCHEDULED,
+    MIN_COUNT_SATISFIED,
     SCHEDULED_IN_V1ALPHA2,
     conditions_of_invalid_tree,
     wanted_conditions,
 )
 from berth_server.groups.status.failures import GroupFailure, failures
-from berth_server.objects.conditions import OwnCondition
+from berth_server.objects.candidate import POD
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.conditions import TRUE, OwnCondition, transition_time
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
-from berth_server.placement.status.group_writes import (
-    GroupConditions,
-)
+from berth_server.placement.status.group_writes import GroupConditions
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import ref_of
 
 _TREE_STATUS: Final = "the status of a tree"
 """With a group's UID, the key of its reconcile in the reconciler."""
+_ORPHANS: Final = ("the members on deleted Nodes", "")
 GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
 STANDBY_SECONDS: Final = 5.0
@@ -59,11 +61,15 @@ class GroupReporter:
         self._reader = reader
         self._reconciler = reconciler
         self._telemetry = telemetry
+        self._ingest = ingest
+        self._started_at = reader.clock.wall()
         self._conditions = GroupConditions(reader, reconciler, telemetry, self._reconcile_later, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
         self._unrecorded_names: dict[str, set[str]] = {}
         """By PodGroup UID, the names of deleted members that have succeeded, until the record needs none of them."""
+        self._left_by_ours: set[str] = set()
+        """The UIDs of the PodGroups from which a member of Berth's was deleted."""
         followed = self._reader.kinds.followed.get(POD_GROUP)
         is_v1alpha2 = followed is not None and followed.api.version == "v1alpha2"
         self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
@@ -93,16 +99,17 @@ class GroupReporter:
         """Schedule a reconcile of each tree that an update of the state affects."""
         if change.group:
             self._group_changed(change.group)
-        for item in (change.before, change.after):
-            if item is not None and item.group:
-                self._reconcile_tree_of(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
+        self._reconcile_trees_of((change.before, change.after))
+        for event in change.events:
+            # A member counts only while its candidate exists, and has no event of its own when that comes or goes.
+            if event.change in (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED):
+                self._reconcile_trees_of(self._reader.state.items_placed_on(event.subject))
+            if event.change is ChangeKind.CANDIDATE_REMOVED:
+                self._reconciler.reconcile(_ORPHANS, self._reconcile_orphans, Lane.URGENT, GATHER_SECONDS)
 
-        before = change.before
-        if before is None or not before.group:
-            return
         is_being_deleted = change.after is None or change.after.terminating
-        if has_succeeded(before) and is_being_deleted:
-            self._remember_succeeded(before)
+        if change.before is not None and change.before.group and is_being_deleted:
+            self._remember_deleted(change.before)
 
     def _group_changed(self, uid: str) -> None:
         group = self._reader.state.groups.get(uid)
@@ -111,12 +118,13 @@ class GroupReporter:
         else:
             self._reconcile_tree_of(group)
 
-    def _remember_succeeded(self, item: Item) -> None:
-        """Keep the name of a succeeded member that is being deleted, and have it added to the record at once."""
-        leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+    def _remember_deleted(self, item: Item) -> None:
+        """Note a member that is being deleted. If it has succeeded, have its name added to the record at once."""
+        leaf = leaf_of_member(self._reader.state, item)
         if leaf is None or not self._reader.kind(item).eligibility.is_ours(item):
             return
-        record_needs_name = condition_for(leaf, {item.name}) is not None
+        self._left_by_ours.add(leaf.uid)
+        record_needs_name = has_succeeded(item) and condition_for(leaf, {item.name}) is not None
         if record_needs_name:
             self._unrecorded_names.setdefault(leaf.uid, set()).add(item.name)
             self._reconcile_later(leaf.uid, seconds=0.0)
@@ -125,7 +133,18 @@ class GroupReporter:
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
         self._unrecorded_names.pop(uid, None)
+        self._left_by_ours.discard(uid)
         self._reconciler.forget((_TREE_STATUS, uid))
+
+    def _reconcile_orphans(self) -> None:
+        """Reconcile the trees that have a Pod on a deleted Node. Finding those takes a pass over all Nodes."""
+        state = self._reader.state
+        self._reconcile_trees_of(map(state.items.get, state.occupancy.unresolved()))
+
+    def _reconcile_trees_of(self, items: Iterable[Item | None]) -> None:
+        for item in items:
+            if item is not None and item.group:
+                self._reconcile_tree_of(leaf_of_member(self._reader.state, item))
 
     def _reconcile_tree_of(self, group: Group | None) -> None:
         if group is not None:
@@ -137,7 +156,7 @@ class GroupReporter:
 
     def _reconcile_tree(self, uid: str) -> None:
         """Reconcile the tree of the group with this UID, or pass that on to the tree's top."""
-        if not self._reader.replica.leader:
+        if not (self._reader.replica.leader and self._ingest.synced):
             self._reconcile_later(uid, STANDBY_SECONDS)
             return
         group = self._reader.state.groups.get(uid)
@@ -153,13 +172,16 @@ class GroupReporter:
 
     def _report_conditions(self, top: Group) -> None:
         """Give `GroupConditions` the conditions that each group of a tree should have."""
-        for group, conditions in list(self._wanted_conditions(top)):
-            record = self._updated_record(group)
+        wanted = [
+            (group, conditions, self._updated_record(group)) for group, conditions in self._wanted_conditions(top)
+        ]
+        # A deleted member that has succeeded looks lost until it is recorded. That write causes the next reconcile.
+        is_count_too_low = any(record and group.uid in self._unrecorded_names for group, _, record in wanted)
+        for group, conditions, record in wanted:
+            certain = [each for each in conditions if each.status == TRUE or not is_count_too_low]
             if record is None:
                 self._unrecorded_names.pop(group.uid, None)
-                self._conditions.set_wanted(group, conditions)
-            else:
-                self._conditions.set_wanted(group, [*conditions, record])
+            self._conditions.set_wanted(group, [*certain, record] if record else certain)
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
@@ -187,10 +209,15 @@ class GroupReporter:
         return condition_for(group, names) if names else None
 
     def _is_ours(self, group: Group) -> bool:
-        """Whether the tree has a member that Berth schedules, or a deleted one that has yet to be recorded."""
-        if any(subgroup.uid in self._unrecorded_names for subgroup in all_below(self._reader.state, group)):
+        """Whether the tree has a member that Berth schedules or, if it has no members, had one."""
+        if members := list(self._members(group)):
+            return any(self._reader.kind(item).eligibility.is_ours(item) for item in members)
+        if any(subgroup.uid in self._left_by_ours for subgroup in all_below(self._reader.state, group)):
             return True
-        return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
+        # Its Pods may have gone while Berth was down. A later condition is from a Berth that watches another kind.
+        satisfied_at = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
+        schedules_pods = any(kind.name == POD and kind.schedulers for kind in self._reader.kinds)
+        return schedules_pods and satisfied_at is not None and satisfied_at <= self._started_at
 
     def _fault_of_mixed_schedulers(self, root: Group) -> str:
         """Return a message if pending members name different schedulers, because then no scheduler places the tree."""

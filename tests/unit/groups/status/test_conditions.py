@@ -99,7 +99,11 @@ async def found(
             id="all are lost and wait again",
         ),
         pytest.param(
-            with_condition(pod_group(), MIN_COUNT_SATISFIED), [], {}, {}, id="all are gone: what was said stays"
+            with_condition(pod_group(), MIN_COUNT_SATISFIED),
+            [],
+            {},
+            {MIN_COUNT_SATISFIED: "False PartiallyBound"},
+            id="all are gone, and none has succeeded",
         ),
     ],
 )
