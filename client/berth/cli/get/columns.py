@@ -98,6 +98,22 @@ def group_state(row: "inspection_pb.GroupSummary") -> str:
     return enum_name(messages.GroupState, row.state).title().replace("_", "")
 
 
+def expected_members(row: "inspection_pb.GroupSummary") -> int | None:
+    """Count a group's members, with those that it lacks. A composite's row does not say how many that are."""
+    existing = row.assigned + row.reserved + row.pending
+    if group_state(row) not in ("Degraded", "PartiallyBound"):
+        return existing
+    if row.kind == "PodGroup":
+        return max(existing, row.minimum)
+    return existing if existing > row.assigned else None
+
+
+def assigned_members(row: "inspection_pb.GroupSummary", separator: str) -> str:
+    """Format how many of a group's members are assigned: `7/8`, or `7` if the total is not known."""
+    expected = expected_members(row)
+    return str(row.assigned) if expected is None else f"{row.assigned}{separator}{expected}"
+
+
 def use(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary") -> str:
     """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
     kind = getattr(row, "kind", "Run")
@@ -227,7 +243,7 @@ GROUPS: Final = (
     Column("STATE", lambda row, _: group_state(row)),
     Column("SINCE", _state_age_cell, ticks=True),
     Column("MIN", _minimum_cell),
-    Column("ASSIGNED", lambda row, _: f"{row.assigned}/{row.assigned + row.reserved + row.pending}"),
+    Column("ASSIGNED", lambda row, _: assigned_members(row, "/")),
     Column.of("PARENT", "parent"),
     _AGE,
     Column.of("TOPOLOGY", "topology_key", wide=True),

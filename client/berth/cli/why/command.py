@@ -148,9 +148,9 @@ class ObjectExplainer:
         kind, name = argument
         if kind == options.ANY_KIND:
             return ()
-        if subjects.is_workload(argument):
+        if subjects.is_workload(argument) and kind != "Workload":  # only the groups show what belongs to a Workload
             return ("Run",) if kind == "WorkflowRun" else ("Pod",)
-        if options.is_group(argument):
+        if options.is_group(argument) or kind == "Workload":
             return topics_needed_for(argument)  # the list of groups, and what it takes to place their members
         return topics_needed_for(self.session.item_ref(kind, name))  # "Pod" or "Run"
 
@@ -214,9 +214,9 @@ def _names_to_read(arguments: Sequence[Argument]) -> Sequence[Argument]:
 
 
 def _needs_whole_cluster(argument: Argument) -> bool:
-    """Whether the argument is a Run or a group. Only for Pods and workloads can a part of the cluster be enough."""
+    """Whether the argument is about Runs or groups. Only for Pods can a part of the cluster be enough."""
     kind, _name = argument
-    return kind in ("Run", "WorkflowRun") or options.is_group(argument)
+    return kind in ("Run", "WorkflowRun", "Workload") or options.is_group(argument)
 
 
 def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":

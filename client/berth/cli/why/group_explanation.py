@@ -15,6 +15,7 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -46,7 +47,7 @@ from berth.v1.group_service_pb2 import (
     PlanGroupRequest,
     PlanGroupResponse,
 )
-from berth.v1.inspection_service_pb2 import GROUP_STATE_FINISHED, ExplainResponse
+from berth.v1.inspection_service_pb2 import GROUP_STATE_DEGRADED, GROUP_STATE_FINISHED, ExplainResponse, GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, VERDICT_CODE_UNSCHEDULABLE, Item, Verdict
 
@@ -107,18 +108,21 @@ async def explain_named_group(client: Client, session: Session, group: group_loo
     group_explanation = await _explain_plan_of_named_group(client, session, group, plan, profile)
     group_explanation = await _with_stalled_workload(client, session, name, group_explanation)
     has_work_left = plan.root.pending or "stalled" in group_explanation.data  # as when its Job cannot create new Pods
-    if not has_work_left and await _has_finished(client, session, group):
+    summary = await _summary_of(client, session, group)
+    if summary.state == GROUP_STATE_FINISHED and not has_work_left:
         return replace(group_explanation, lines=["The group has finished: no member runs or waits any more."])
+    if summary.state == GROUP_STATE_DEGRADED:
+        state = as_line(f"The group is below its minimum: {summary.message}.")
+        return replace(group_explanation, lines=[state, *group_explanation.lines])
     return group_explanation
 
 
-async def _has_finished(client: Client, session: Session, group: group_lookup.Named) -> bool:
-    """A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members."""
-    kind, name = group
-    with skip_if_unavailable(notes=[], what="its state"):  # this part is optional, so the note is dropped
-        page = await client.list_groups(namespace=session.settings.namespace, names=[name])
-        return {row.state for row in page.groups if kind in (row.kind, ANY_GROUP)} == {GROUP_STATE_FINISHED}
-    return False
+async def _summary_of(client: Client, session: Session, group: group_lookup.Named) -> GroupSummary:
+    """A plan cannot tell whether a group has finished, has lost members, or still waits for its first ones."""
+    # This part is optional, so the note is dropped. ServerError means that the group was deleted meanwhile.
+    with skip_if_unavailable(notes=[], what="its state"), suppress(ServerError):
+        return await group_lookup.look_up(client, session, group)
+    return GroupSummary()
 
 
 async def _with_stalled_workload(

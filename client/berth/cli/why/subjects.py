@@ -37,6 +37,7 @@ _WORKLOADS: Final = (
     _WorkloadKind("TFJob"),
     _WorkloadKind("MPIJob"),
     _WorkloadKind("WorkflowRun"),
+    _WorkloadKind("Workload", is_tentative=True),
     _WorkloadKind("RayJob", is_tentative=True),
     _WorkloadKind("RayService", is_tentative=True),
     _WorkloadKind("TrainJob", is_tentative=True),

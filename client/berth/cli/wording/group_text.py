@@ -102,7 +102,19 @@ def outcome(plan: pb.PlanGroupResponse, *, max_domains: int | None) -> Iterator[
         yield f"The group is reserved{where(root)}, with {counted(len(reserved))} not bound yet."
     else:
         yield f"The group is scheduled{where(root)}."
+    yield from indented(_describe_fixed_domains(root))
     yield from indented(_describe_awaited(root))
+
+
+def _describe_fixed_domains(group: pb.GroupResult) -> Iterator[str]:
+    """Say why a group that does not fit, and that has scheduled members, was tried in only one domain."""
+    if group.outcome != pb.GROUP_OUTCOME_UNSCHEDULABLE:
+        return
+    if group.scheduled and group.domains:
+        domain = _format_domain(group, group.domains[0].value)
+        yield f"the running members of {group.name} fix its {_topology_name(group)}, so the others must go to {domain}"
+    for child in group.children:
+        yield from _describe_fixed_domains(child)
 
 
 def _describe_awaited(root: pb.GroupResult) -> Iterator[str]:
