@@ -139,6 +139,7 @@ ROWS: Final[dict[str, Row]] = ABOUT_ONE_OBJECT | {
     "berth doctor": _command("doctor"),
     "berth dump": lambda site: site.time_command(f"dump {site.folder}/dump.json"),
     "berth replay": _replay,
+    "berth history": lambda site: site.time_command("history --cluster examples/history.json", has_server=False),
     "berth version": _command("version"),
     "berth workload": lambda site: site.time_command(f"workload lint {_EXAMPLE}", has_server=False),
     "berth completion": lambda site: site.time_command("completion bash", has_server=False),

@@ -6,10 +6,12 @@ record, and runs as long as it did.
 The scheduler costs milliseconds for each Run. So if any slot does for every job, a replay skips what needs no decision:
 
 - While there are no more jobs than slots, nobody waits. The scheduler hears of them only once a further one arrives.
-- A job keeps its slot from the other jobs of its priority. While only those wait, one Run stands for several steps.
+- Between two steps, only a task, a more urgent job or another job of the same Pod may take a job's slot. While none of
+  these waits, one Run stands for several steps.
 """
 
 import asyncio
+import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from statistics import median
@@ -20,7 +22,7 @@ from msgspec.structs import replace
 from berth_server.app.embedded.history.stage import ReplayStage
 from berth_server.config.file import Config
 from berth_server.inspection.history.jobs import PastJob, PastPool, PastStep
-from berth_server.objects.priority_classes import PRIORITY_LABEL, BasePriorityClass
+from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.virtual_time import VirtualLoop
 
 _INSTANT: Final = 0.001
@@ -31,7 +33,7 @@ _STALL_SECONDS: Final = 600
 def replay(
     jobs: Sequence[PastJob],
     pool: PastPool,
-    classes: Iterable[BasePriorityClass],
+    classes: Sequence[BasePriorityClass],
     config: Config,
     goes_on: Callable[[PastJob], bool] = lambda _job: True,
     *,
@@ -111,8 +113,8 @@ class _Player:
         self._unannounced: dict[str, PastJob] = {}
         self._is_settled = asyncio.Event()
         self._is_settled.set()
-        self._waiting: Counter[str | None] = Counter()
-        """The waiting first steps by their priority class, and under None all other waiting Runs."""
+        self._waiting: Counter[str | float] = Counter()
+        """The waiting Runs: later steps by their Pod, first steps by their priority, and tasks under infinity."""
         self._last_end = stage.now()
 
     async def play(self, job: PastJob) -> list[PastStep]:
@@ -147,7 +149,10 @@ class _Player:
         await self._is_settled.wait()
 
     def _is_slot_contested(self, job: PastJob) -> bool:
-        return not self._quiet_jobs or self._waiting.total() > self._waiting[job.labels.get(PRIORITY_LABEL, "")]
+        pod = self._stage.pod_of(job)
+        priority = self._stage.priority_of(job)
+        rivals = (rival == pod if isinstance(rival, str) else rival > priority for rival in +self._waiting)
+        return not self._quiet_jobs or any(rivals)
 
     async def _play_step(self, job: PastJob, step: PastStep) -> PastStep:
         stage = self._stage
@@ -164,12 +169,12 @@ class _Player:
 
     async def _await_start(self, job: PastJob, step: PastStep) -> bool:
         """Submit a Run, and return whether it gets a Pod. One that was withdrawn waits only as long as it did."""
-        kind = job.labels.get(PRIORITY_LABEL, "") if job.workflow and step is job.steps[0] else None
+        rival = self._stage.pod_of(job) or (self._stage.priority_of(job) if job.workflow else math.inf)
         patience = step.start - step.created + (_STALL_SECONDS if step.pod else _INSTANT)
-        self._waiting[kind] += 1
+        self._waiting[rival] += 1
         bind = self._stage.submit(job)
         await asyncio.wait([bind], timeout=patience)
         while step.pod and not bind.done() and self._stage.now() < self._last_end + patience:
             await asyncio.wait([bind], timeout=patience)
-        self._waiting[kind] -= 1
+        self._waiting[rival] -= 1
         return bind.done()

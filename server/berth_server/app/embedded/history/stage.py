@@ -1,7 +1,7 @@
 """A cluster in memory with the real service and driver, in which a replay creates its Runs. It needs a VirtualLoop."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import count
@@ -27,7 +27,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SECOND
 from berth_server.objects.jobs import WORKFLOW_RUN
-from berth_server.objects.priority_classes import BasePriorityClass
+from berth_server.objects.priority_classes import PRIORITY_LABEL, BasePriorityClass
 from berth_server.objects.timestamps import instant
 from berth_server.objects.virtual_time import LoopClock
 from berth_server.objects.writes import PatchObject
@@ -44,7 +44,7 @@ class ReplayStage:
     The scheduler treats jobs separately, so each job of a Workflow gets a WorkflowRun of its own.
     """
 
-    def __init__(self, pool: PastPool, classes: Iterable[BasePriorityClass], config: Config, origin: float) -> None:
+    def __init__(self, pool: PastPool, classes: Sequence[BasePriorityClass], config: Config, origin: float) -> None:
         """Raises StartError if the configuration names a plugin that does not exist."""
         self._pool = pool
         self._queue = config.queue
@@ -52,6 +52,7 @@ class ReplayStage:
         self._numbers = (f"{number:09}" for number in count())  # the queue orders Runs of one second by these
         self._runs: dict[str, list[str]] = {}
         """The names of each job's Runs so far. They begin with the name of its WorkflowRun and its workspace."""
+        self._priorities = {each.metadata.name: each.priority().value for each in classes}
         self._active: set[str] = set()
         self._workspaces: set[str] = set()
         self._binds: dict[str, asyncio.Future[None]] = {}
@@ -136,6 +137,17 @@ class ReplayStage:
     def _note_bind(self, update: Update) -> None:
         if update.after and update.after.assigned and (bind := self._binds.pop(update.after.name, None)):
             bind.set_result(None)
+
+    def pod_of(self, job: PastJob) -> str:
+        """Return the Pod on which the job has begun, or ""."""
+        state = self._service.state
+        first_run = self._runs.get(job.key, [""])[0]
+        uid = state.item_uids.get((RUN, self._pool.namespace, first_run))
+        return state.items[uid].assigned_name if uid else ""
+
+    def priority_of(self, job: PastJob) -> int:
+        """Return the value of the job's PriorityClass."""
+        return self._priorities.get(job.labels.get(PRIORITY_LABEL, "")) or 0
 
     def has_run(self, job: PastJob) -> bool:
         """Whether the job has a Run that has not ended."""
