@@ -49,7 +49,7 @@ def ask(kubeconfig, *arguments):
 
 def test_a_role_for_one_namespace_reads_all_pages(cluster, monkeypatch):
     monkeypatch.setattr(snapshot, "PAGE", 3)
-    result = ask(kubeconfig_of(cluster, in_shop=LISTS), "--pods=1", "-o=json")
+    result = ask(kubeconfig_of(cluster, in_shop=LISTS), "--pods=1", "--output=json")
     assert (result.exit_code, result.stderr) == (0, "")
     report = json.loads(result.stdout)
     assert [(team["team"], team["jobs"], team["slotHours"]) for team in report["recorded"]["teams"]] == [

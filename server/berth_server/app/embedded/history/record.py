@@ -181,9 +181,8 @@ class PastRecord:
             if seen_pods > len(today) or last_change > jobs[0].created:
                 notes.append(f"The size is today's, and may have changed. The Runs used up to {seen_pods} at one time.")
             ready = {pod.name: (since, self.now) for pod, since in today if since and not pod.unavailable}
-            pool = PastPool(
-                namespace, runtime, len(today), newest.capacity or {SLOTS: seen_slots}, newest.labels, ready
-            )
+            capacity = newest.capacity or {SLOTS: seen_slots}
+            pool = PastPool(namespace, runtime, len(today), capacity, newest.labels or {}, ready)
         for job in jobs:
             if job.mode == "session":
                 job.slots = pool.slots

@@ -75,7 +75,7 @@ class ReplayStage:
         service = self._service
         await service.start()
         service.ingest.subscribe(self._note_bind)
-        checks = upkeep(service, self._queue, rescues=False, sleep=self._sleep_until_needed)
+        checks = upkeep(service, self._queue, rescues=False, has_gauges=False, sleep=self._sleep_until_needed)
         async with asyncio.TaskGroup() as group:
             tasks = list(map(group.create_task, (service.follow(), service.timers.keep(), self._drive(), checks)))
             yield
