@@ -10,6 +10,7 @@ Taking calls:
 
 - `api`: the requests, results, errors and interfaces that the layers share.
 - `rpc`, `extender`: the gRPC listener, and the HTTP listener for kube-scheduler.
+- `web`: the HTTP listener, and the endpoint of the metrics.
 - `auth`: who the caller is, and what the caller may do and see.
 - `driver`: the loop that pops the queue and calls Plan, Bind and Done.
 
@@ -24,6 +25,7 @@ Scheduling:
 Everything else:
 
 - `inspection`: all that only answers questions, such as explanations, simulations and the gate for Helm.
+- `guard`: the webhook that makes drains and rollouts wait for Runs. It is a program of its own.
 - `kube`: the Kubernetes client, the watches and leader election.
 - `objects`: decoded objects, quantities and selectors.
 - `observability`: logs, metrics and traces.
