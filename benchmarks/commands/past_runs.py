@@ -4,11 +4,11 @@ The sums and the replays are timed in this process, in CPU seconds. The memory i
 the Runs page by page from a stand-in for the API server.
 """
 
-import gc
 import json
 import re
 import tempfile
 import time
+import timeit
 from collections.abc import Callable, Iterator
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -43,7 +43,7 @@ def past_runs() -> Iterator[Figure]:
             kinds = ("Run", "WorkflowRun", "Pod", "PriorityClass")
             path = save(Path(folder, "past.json"), (each for kind in kinds for each in _repeated(kind, runs)))
             origin = RecordSource(files=[str(path)])
-            yield _timed(f"sums of {runs:,} Runs", partial(answer, origin, HistoryQuestion(), str, str))
+            yield _timed(f"sums of {runs:,} Runs", partial(answer, origin, HistoryQuestion(), str, str), rounds=3)
             record = PastRecord(TEAM)
             read(origin, record, LoadReporter())
             record.finish()
@@ -68,11 +68,9 @@ def _repeated(kind: str, runs: int) -> Iterator[JSON]:
         yield from json.loads(_NAMES.sub(rf"\g<1>n{number}-", later))
 
 
-def _timed(name: str, work: Callable[[], object]) -> Figure:
-    gc.collect()
-    began = time.process_time()
-    work()
-    seconds = time.process_time() - began
+def _timed(name: str, work: Callable[[], object], rounds: int = 1) -> Figure:
+    """`timeit` pauses the garbage collector, which the command line also runs only rarely."""
+    seconds = min(timeit.repeat(work, timer=time.process_time, number=1, repeat=rounds))
     return Figure(f"history, {name}", seconds, f"{seconds:.2f} s")
 
 

@@ -1,10 +1,12 @@
 """`berth history` on a real API server, as a user with rights in one namespace."""
 
 import json
+import subprocess
 
 import pytest
 
 from berth_server.kube import snapshot
+from testkit.chart import binaries as chart_binaries
 from testkit.cli import berth
 from testkit.cluster.listing_users import kubeconfig_of
 from testkit.cluster.processes import CRDS, running
@@ -78,3 +80,20 @@ def test_an_administrator_sees_all_namespaces(cluster):
 
 def test_a_cluster_without_kruntimes(bare_cluster):
     assert "the cluster has no Runs of kruntimes" in ask(bare_cluster.kubeconfig()).stderr
+
+
+def test_the_watch_of_kubectl_shows_when_a_run_was_deleted(cluster):
+    cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": "watched"}})
+    create(cluster, "watched", past_run("withdrawn", 0))
+    command = [chart_binaries.obtain().kubectl, f"--kubeconfig={cluster.kubeconfig()}", "-nwatched", "get", "runs"]
+    with subprocess.Popen([*command, "-w", "-ojson"], stdout=subprocess.PIPE, text=True) as watch:
+        try:
+            listed = [*iter(watch.stdout.readline, "}\n"), "}\n"]
+            cluster.call("DELETE", "/apis/kruntimes.io/v1alpha1/namespaces/watched/runs/withdrawn")
+            deleted = [*iter(watch.stdout.readline, "}\n"), "}\n"]
+        finally:
+            watch.kill()
+    for lines, want_unfinished in ((listed, True), (listed + deleted, False)):
+        output = berth("history", "--cluster=-", text="".join(lines)).stdout
+        assert "1 job (1 Run)" in output
+        assert ("had not ended" in output) == want_unfinished
