@@ -9,7 +9,7 @@ from testkit.e2e.process import COMMAND
 from testkit.paths import ROOT
 from testkit.programs import needs
 
-COMMIT: Final = "2be7dc8d"
+COMMIT: Final = "4f93a3443"
 
 
 def export(folder: Path, *paths: str, commit: str = COMMIT) -> None:

@@ -49,6 +49,7 @@ FORMAT_2 = [
     "dump-2-1d1710de-records",  # the record types that no earlier dump has
     "dump-2-89ee6e25-sessions",
     "dump-2-2be7dc8d-workflow",
+    "dump-2-4f93a344-jobs",
 ]
 MIGRATED_AWAY = {"has_controller", "is_of_workflow", "idle_since", "busy_since", "job_lasts_until"}
 """The fields from which 0.12.0 inferred the job of a workspace."""
