@@ -2,6 +2,7 @@
 
 Beside its packages, the test kit has these modules:
 
+- `background`: starts the tasks that nobody awaits, and fails the test if one dies.
 - `builders`: builds Runs, Runtime Pods and workspaces, as JSON and as the server's values.
 - `cli`: runs `berth` in the test's process, on a cluster file or against a server.
 - `first_cases`: is a pytest plugin that runs only the first case of each table.

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import find as find_example
 from hypothesis import strategies as st
 
+from testkit.background import raise_if_any_died
 from testkit.chart.binaries import MISSING, Binaries, find
 from testkit.chart.rendering import Chart
 from testkit.programs.needs import skip
@@ -108,6 +109,12 @@ def _garbage_collected() -> Iterator[None]:
         yield
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _no_background_task_died() -> Iterator[None]:
+    yield
+    raise_if_any_died()
 
 
 def pytest_report_header() -> str:

@@ -18,7 +18,9 @@ shell commands. These behaviours are played:
 - Workflows: The status lists all steps, and each job gets a workspace, before the first Run is created. A step is a Run
   with a hashed name, which is created a moment after the step before it has succeeded. So Berth sees the free slot
   first. An Action has a Run for each of its steps, and a job that calls a Workflow gets a WorkflowRun of its own. After
-  a cancellation, a job that was between two steps stays Running.
+  a cancellation, a job that was between two steps stays Running. A step whose Run is deleted before the controller has
+  seen its end is never repeated, so its Workflow hangs. A bad expression fails a step that has no Run, and a bad output
+  fails a job whose steps have all succeeded.
 - Workspaces: A hash picks among the ready Pods. A workspace is Lost for good when its Pod is deleted, which fails
   nothing. A Pod that has only ended keeps its workspaces.
 - Each controller has a queue of its own, with its own `lag`.

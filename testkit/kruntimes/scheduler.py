@@ -16,6 +16,7 @@ from testkit.kruntimes.controller import (
     phase_of,
     status_of,
     uid_of,
+    with_conditions,
 )
 from testkit.kruntimes.runtimed import slots_of
 
@@ -57,7 +58,8 @@ class Scheduler(Controller):
             return
         pod = min(pods, key=lambda pod: (loads[name_of(pod)], name_of(pod)))
         assignment = {"phase": "Scheduled", "assignedPod": name_of(pod), "assignedPodUID": uid_of(pod)}
-        await self.cache.set_status(run, status_of(run) | assignment)
+        status = with_conditions(status_of(run) | assignment, self.now(), [("Scheduled", True, "Assigned")])
+        await self.cache.set_status(run, status)
         self._count(name)
 
     def _allowed(self, run: JSON, pods: list[JSON]) -> list[JSON]:

@@ -20,6 +20,7 @@ from berth_server.api.ports import KubeError, RefusedError
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from berth_server.objects.item import Stage
+from testkit.background import raise_if_any_died
 from testkit.builders import runtime_pod
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness, new_metrics
@@ -121,6 +122,7 @@ class Story:
                 await self._kill(replica)
 
     def _judge(self) -> None:
+        raise_if_any_died()
         journal = self.kruntimes.journal
         assert not journal.missed_files, f"{journal.missed_files} did not find their files"
         pod_of_workspace: dict[str, str] = {}
@@ -270,7 +272,7 @@ class Story:
             self.released.append(name)
 
     async def delete_finished_runs(self) -> None:
-        # A Workflow repeats a step whose Run goes before it has seen the end. That is seldom wanted here.
+        # A Workflow hangs if a step's Run goes before it has seen the end. That is seldom wanted here.
         awaited = self._running_steps() if self.rng.random() < 0.95 else set()
         if self.keeps_visitors:
             awaited = self._running_steps() | self.visitors

@@ -1,6 +1,7 @@
 """The controller of WorkflowRuns. Each job gets a workspace at the start, and each step is a Run in that workspace."""
 
 from hashlib import sha256
+from random import Random
 from typing import Final
 
 from testkit.kruntimes import statuses
@@ -24,15 +25,19 @@ JOB_LABEL: Final = "kruntimes.io/workflow-job"
 STEP_LABEL: Final = "kruntimes.io/workflow-step"
 ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
 _JOB_ENDS: Final = {"Succeeded", "Failed", "Skipped"}
+_EXPRESSION: Final = "${{"
+"""No played step has an output, and no Workflow an input. So each expression is a bad one."""
 
 
 class Workflows(Controller):
-    """Only the end of a Run ends a step. So a Workflow hangs if one of its Runs can never start."""
+    """Only the end of a Run ends a step. So a Workflow hangs if one of its Runs can never start, or is deleted."""
 
     def __init__(self, cache: Cache) -> None:
         super().__init__(cache)
         self.gap = 0.5
         """The seconds from the end of a step to the next Run. On the virtual clock, that is the next tick."""
+        self.longest_gap = 0.0
+        """If this is more than `gap`, each step draws its own gap between the two, as under load."""
         self._ended_at: dict[str, float] = {}
         """By the UID of a Run."""
 
@@ -107,7 +112,10 @@ class Workflows(Controller):
         if "uses" in spec:
             return status | await self._call(flow, job)
         steps = await self._advance_steps(flow, (job,), spec["steps"], status["steps"])
-        return status | {"phase": _phase_of_all(steps), "steps": steps}
+        phase = _phase_of_all(steps)
+        if phase == "Succeeded" and any(_EXPRESSION in output for output in spec.get("outputs", {}).values()):
+            phase = "Failed"
+        return status | {"phase": phase, "steps": steps}
 
     async def _advance_steps(
         self, flow: JSON, path: tuple[str, ...], specs: list[JSON], known: list[JSON]
@@ -122,7 +130,7 @@ class Workflows(Controller):
                 inner_specs = self._steps_of_action(spec)
                 inner = await self._advance_steps(flow, (*path, spec["name"]), inner_specs, status["actionSteps"])
                 steps[position] = status | {"phase": _phase_of_all(inner), "actionSteps": inner}
-            else:
+            elif "runName" not in status or self.cache.get("Run", status["runName"]):  # a deleted Run is not replaced
                 steps[position] = status | await self._run_step(flow, (*path, spec["name"]), spec["run"])
             if steps[position]["phase"] != "Succeeded":
                 break
@@ -134,6 +142,8 @@ class Workflows(Controller):
         run = self.cache.get("Run", name)
         if run is None and _is_cancelled(flow):
             return {}
+        if _EXPRESSION in script:
+            return {"phase": "Failed"}
         if run is None:
             spec = {
                 "runtime": flow["spec"]["jobs"][path[0]]["runs-on"],
@@ -148,7 +158,8 @@ class Workflows(Controller):
     def _phase_of_step(self, flow: JSON, run: JSON) -> str:
         if phase_of(run) not in statuses.ENDED:
             return "Running"
-        rest_of_gap = self._ended_at.setdefault(uid_of(run), self.now()) + self.gap - self.now()
+        gap = Random(name_of(run)).uniform(self.gap, self.longest_gap) if self.longest_gap > self.gap else self.gap
+        rest_of_gap = self._ended_at.setdefault(uid_of(run), self.now()) + gap - self.now()
         if rest_of_gap > 0:
             self.wake(name_of(flow), rest_of_gap)
             return "Running"

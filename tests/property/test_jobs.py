@@ -21,6 +21,7 @@ from testkit.kruntimes.virtual import start_berth, virtual_cluster
 from testkit.sampling import sampled
 
 URGENT = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "urgent"}, "value": 9}
+OPTIONS = {"config": Config(queue=QueueConfig(reserve_after=3.0)), "kinds": Kinds([run_kind()], FOLLOWED)}
 ARRIVAL_SECONDS = 30
 MOST_IDLE_SECONDS = 15
 """Far below the minute after which a kept slot ends by itself, so that two Runs that wait for each other show."""
@@ -87,8 +88,7 @@ class World:
 async def test_all_work_ends_within_the_capacity(seed, case):
     rng = Random(f"{seed} {case}")
     slots = rng.randint(1, 3)
-    options = {"config": Config(queue=QueueConfig(reserve_after=3.0)), "driver": [Driver, FourCallDriver][case % 2]}
-    options["kinds"] = Kinds([run_kind()], FOLLOWED)
+    options = OPTIONS | {"driver": [Driver, FourCallDriver][case % 2]}
     async with virtual_cluster(rng.randint(2, 3), slots, seed=case, **options) as cluster:
         cluster.berth.put(URGENT)
         world = World(cluster, rng, slots, options)
@@ -107,3 +107,12 @@ async def test_all_work_ends_within_the_capacity(seed, case):
 
         assert set(world.kruntimes.phases("WorkflowRun").values()) <= {"Succeeded"}
         assert not any(item.job_slot for item in cluster.berth.service.state.items.values())
+
+
+async def test_these_worlds_make_standing_reservations():
+    async with virtual_cluster(1, 2, **OPTIONS) as cluster:
+        await cluster.kruntimes.create(manifests.task("long", "sleep 99"))
+        await cluster.run_for(1)
+        await cluster.kruntimes.create(manifests.session("sandbox"))
+        await cluster.run_for(15)
+        assert len(cluster.berth.service.state.kept_places.standings) == 1

@@ -1,5 +1,7 @@
 """The played kruntimes behaves as the real one does, defects included. Berth places its Runs."""
 
+from itertools import pairwise
+
 import pytest
 
 from berth_server.api.ports import RefusedError
@@ -18,6 +20,7 @@ from testkit.kruntimes.manifests import (
     workflow_run,
     workspace,
 )
+from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.statuses import FINALIZER
 from testkit.kruntimes.virtual import virtual_cluster
 from testkit.kruntimes.workflows import called_name, run_name
@@ -287,6 +290,61 @@ async def test_the_next_step_comes_after_a_gap(cluster, lagging, want_second_sta
         getattr(cluster.kruntimes, lagging).lag = 6
     await cluster.run_for(9)
     assert start_times(cluster) == [0, want_second_start]
+
+
+async def test_under_load_each_step_has_a_gap_of_its_own(cluster):
+    cluster.kruntimes.workflows.longest_gap = 24
+    await cluster.kruntimes.create(workflow_run("ci", build=job(1, 1, 1, 1)))
+    await cluster.run_for(80)
+    gaps = {later - earlier - 1 for earlier, later in pairwise(start_times(cluster))}
+    assert len(gaps) == 3
+    assert 1 <= min(gaps) < max(gaps) <= 24
+
+
+@pytest.mark.parametrize(
+    ("seconds", "want_started", "want_phase"),
+    [
+        pytest.param(1, BUILD[:1], "Running", id="while it runs"),
+        pytest.param(2, BUILD[:1], "Running", id="before its end was seen"),
+        pytest.param(3, BUILD, "Succeeded", id="after its end was seen"),
+    ],
+)
+async def test_a_deleted_step_is_never_repeated(cluster, seconds, want_started, want_phase):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow_run("ci", build=job(2, 2)))
+    await cluster.run_for(seconds)
+    await kruntimes.delete("Run", BUILD[0])
+    await cluster.run_for(10)
+    assert [start.run for start in kruntimes.journal.starts] == want_started
+    assert kruntimes.phases("WorkflowRun") == {"ci": want_phase}
+
+
+@pytest.mark.parametrize(
+    ("change", "want_steps"),
+    [
+        pytest.param(
+            {"steps": [*job(2)["steps"], {"name": "s1", "run": "echo ${{ steps.s0.outputs.missing }}"}]},
+            ["Succeeded", "Failed"],
+            id="a bad expression",
+        ),
+        pytest.param({"outputs": {"tag": "${{ steps.s0.outputs.missing }}"}}, ["Succeeded"], id="a bad output"),
+    ],
+)
+async def test_a_job_can_fail_without_a_failed_run(cluster, change, want_steps):
+    await cluster.kruntimes.create(workflow_run("ci", build=job(2) | change))
+    await cluster.run_for(4)
+    status = job_status(cluster, "build")
+    assert (status["phase"], [step["phase"] for step in status["steps"]]) == ("Failed", want_steps)
+    assert cluster.kruntimes.phases() == {BUILD[0]: "Succeeded"}
+    assert not any(item.job_slot for item in cluster.berth.service.state.items.values())
+
+
+async def test_its_own_scheduler_writes_the_condition(cluster):
+    await cluster.stop_berth()
+    cluster.kruntimes.others.append(Scheduler(cluster.kruntimes.cache))
+    await cluster.kruntimes.create(task("a", "sleep 5"))
+    await cluster.settle()
+    assert condition_of(cluster.kruntimes.status("a"), "Scheduled")["status"] == "True"
 
 
 async def test_an_action_has_a_run_for_each_step_with_its_own_labels(cluster):
