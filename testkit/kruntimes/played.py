@@ -104,6 +104,12 @@ class Kruntimes:
     async def terminate(self, run: str, mode: str = "Immediate") -> None:
         await self.change("Run", run, {"spec": {"termination": {"mode": mode}}})
 
+    def finish(self, run: str) -> None:
+        """End the script of a Run that is executing, because what it has waited for has happened."""
+        runtimed = self.runtimeds[self.executing()[run]]
+        runtimed.executions[run].ends_at = runtimed.now()
+        runtimed.wake(run)
+
     async def cancel(self, workflow_run: str) -> None:
         await self.change("WorkflowRun", workflow_run, {"spec": {"cancelRequested": True}})
 

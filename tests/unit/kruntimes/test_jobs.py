@@ -355,6 +355,23 @@ async def test_a_steady_queue_of_younger_tasks_does_not_starve_a_matrix(driver, 
         assert 0 < sum(name.startswith("task") for name in started(cluster)) < 30
 
 
+@pytest.mark.costly
+async def test_a_team_whose_steps_wait_for_its_tasks_becomes_due_beside_another_teams_backlog():
+    """It has three of four slots, but the other team has the fourth, so nobody is left without one."""
+    options = WITH_TEAMS | {"config": Config(share_by=TEAM_LABEL, queue=QueueConfig(reserve_after=10.0))}
+    async with virtual_cluster(pods=2, slots=2, **options) as cluster:
+        kruntimes = cluster.kruntimes
+        waiting = workflow_run("ci", **{f"j{number}": job(float("inf")) for number in range(3)})
+        await kruntimes.create(labelled(waiting, {TEAM_LABEL: "a"}))
+        await cluster.run_for(1)
+        for number in range(9):
+            await kruntimes.create(labelled(task(f"backlog-{number}", "sleep 7"), {TEAM_LABEL: "b"}))
+        await cluster.run_for(1)
+        await kruntimes.create(labelled(task("awaited", "sleep 1"), {TEAM_LABEL: "a"}))
+        await cluster.run_for(30)
+        assert kruntimes.phases()["awaited"] == "Succeeded"
+
+
 async def play_jobs_with_tasks(cluster, count, spec_of_tasks=lambda _job: {}):
     """Each first step submits four tasks, and the second step runs until they have ended. Return the Runs left."""
     jobs = [f"j{number}" for number in range(count)]
@@ -368,9 +385,7 @@ async def play_jobs_with_tasks(cluster, count, spec_of_tasks=lambda _job: {}):
                     await kruntimes.create(task(child, "sleep 1", **spec_of_tasks(name)))
             second = run_name("ci", name, "s1")
             if second in kruntimes.executing() and children.isdisjoint(kruntimes.unfinished()):
-                runtimed = kruntimes.runtimeds[kruntimes.executing()[second]]
-                runtimed.executions[second].ends_at = cluster.api.now()
-                runtimed.wake(second)
+                kruntimes.finish(second)
         await cluster.run_for(1)
         if not kruntimes.unfinished("WorkflowRun"):
             break
