@@ -73,6 +73,8 @@ class Runtimed(Controller):
         self.fails_runs = False
         self.failing_step = ""
         """The steps of this name fail, as builds do on a Pod that still passes checkouts."""
+        self.failure = _BROKEN
+        """How these Runs end."""
         self.executions: dict[str, _Execution] = {}
         # runtimed gets its slots as an argument, so a later change of the annotation means nothing to it.
         self._slots = slots_of(pod)
@@ -139,7 +141,7 @@ class Runtimed(Controller):
         mode = statuses.mode_of(run)
         now = self.now()
         is_broken = self.fails_runs or run["metadata"].get("labels", {}).get(STEP_LABEL) == self.failing_step
-        result = _BROKEN if is_broken else self._execute(run)
+        result = self.failure if is_broken else self._execute(run)
         deadline = now + (parse_duration(run["spec"].get("timeout", "")) or inf)
         self.executions[name] = _Execution(uid_of(run), mode, now + result.seconds, result, deadline)
         self._journal.starts.append(Start(name, statuses.attempt_of(run), self.pod_name, now))

@@ -25,6 +25,7 @@ from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, DriverFacts, NodeDrivers
 from berth_server.objects.admission import Admitted
+from berth_server.state.pauses import PodPause
 from testkit.cli import berth
 from testkit.paths import ROOT
 from tools.compat import snapshot
@@ -149,7 +150,7 @@ async def test_format_2_is_read_whole(name):
     """Writing it again gives back every record and field."""
     # A dump that is marked as redacted would get new pseudonyms.
     unmarked = stored(name).replace('"redacted":true', '"redacted":false')
-    original = json.loads(unmarked)
+    original = json.loads(unmarked.replace(',"probe_at_slots":0', ""))  # the migration drops it
     text = "".join([chunk async for chunk in write(read(unmarked.encode(), RECORDS), RECORDS)])
     for related in original["related"]:
         if related["kind"] == "PersistentWorkspace":
@@ -164,7 +165,6 @@ async def test_format_2_is_read_whole(name):
         pytest.param("dump-2-quickstart-living", {"identical": 60, "feasible": 1}, id="quickstart"),
         pytest.param("dump-2-24c0d3a7-pack", {"identical": 62, "feasible": 1}, id="packing"),
         pytest.param("dump-2-5b387a36-standing", {"identical": 2}, id="a standing reservation"),
-        pytest.param("dump-2-1d1710de-records", {"identical": 34}, id="volumes, devices, gangs and pauses"),
         pytest.param("dump-2-89ee6e25-sessions", {"identical": 1}, id="sessions"),
     ],
 )
@@ -172,6 +172,13 @@ def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
     result = berth("replay", "-", "-o", "json", text=stored(name))
     assert result.exit_code == 0, result.output
     assert Counter(row["comparison"] for row in json.loads(result.stdout)["decisions"]) == want_comparisons
+
+
+def test_volumes_devices_and_gangs_replay_as_they_did_but_not_a_probe_that_its_pause_does_not_name():
+    result = berth("replay", "-", "-o", "json", text=stored("dump-2-1d1710de-records"))
+    *others, probe = json.loads(result.stdout)["decisions"]
+    assert [row["comparison"] for row in others] == ["identical"] * 33
+    assert probe["replayed"]["summary"].endswith("1 RuntimePodPaused")
 
 
 def test_a_replay_compares_the_messages_too():
@@ -192,6 +199,7 @@ def test_the_devices_of_format_2_still_decide_a_placement():
     ("kind", "value", "want"),
     [
         pytest.param("PersistentVolumeClaim", "pv", ClaimFacts("pv", is_provisional=True), id="claim"),
+        pytest.param("PodPause", {"$type": "PodPause", "cause": "x", "probe_at_slots": 0}, PodPause("x"), id="pause"),
         pytest.param("CSINode", {"disk": 2}, NodeDrivers({"disk": 2}), id="limits"),
         pytest.param("CSIDriver", True, DriverFacts(must_be_installed=True, reports_capacity=False), id="driver"),
         pytest.param(

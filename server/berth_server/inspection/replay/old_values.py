@@ -46,6 +46,8 @@ def _current(kind: str, value: Any) -> Any:
             return {TYPE_KEY: kind, "must_be_installed": must_be_installed, "reports_capacity": False}
         case "PersistentWorkspace", dict(workspace):
             return {name: field for name, field in workspace.items() if name not in _GUESSES_AT_JOBS}
+        case "PodPause", dict(pause):
+            return {name: field for name, field in pause.items() if name != "probe_at_slots"}
         case "DeviceClass", {"$type": "Reference", "target": resource}:
             # The selectors were not stored. One of an unknown type keeps the class from matching every device.
             spec = {"extendedResourceName": resource, "selectors": [{}]}
