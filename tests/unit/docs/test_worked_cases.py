@@ -62,6 +62,20 @@ async def test_the_life_of_a_job():
         assert started == [row[0] for row in rows_of("concepts/jobs", "starts", "because")]
 
 
+async def test_jobs_beside_many_tasks():
+    names = {run_name("ci", name, "s1"): f"{name}, step 2" for name in "ab"}
+    async with virtual_cluster(pods=2, slots=1) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", a=job(10, 60), b=job(20, 60)))
+        await cluster.run_for(1)
+        await cluster.kruntimes.create(workflow_run("c", c=job(4)))
+        await cluster.run_for(1)
+        for number, seconds in enumerate((20, 4, 4), 1):
+            await cluster.kruntimes.create(task(f"task-{number}", f"sleep {seconds}"))
+        await cluster.run_for(40)
+        started = [names.get(start.run, start.run.replace("-", " ")) for start in cluster.kruntimes.journal.starts[2:]]
+        assert started == [row[0] for row in rows_of("concepts/jobs", "next to start", "because")]
+
+
 async def test_the_order_of_the_queue():
     rows = rows_of("concepts/queue", "task", "team", "priority", "starts as", "because")
     options = {"config": Config(share_by=TEAM_LABEL), "kinds": Kinds([run_kind(share_by=TEAM_LABEL)])}

@@ -157,19 +157,31 @@ class JobSteps:
     def _turn_for(self, step: Item, pod: str) -> int:
         """Return the time as of which a job's next step is queued, or 0 for its own.
 
-        The step keeps older jobs from beginning, so it takes their turn. Otherwise a steady queue of younger tasks
-        would pass them all. But the step may need one of those tasks, which would never start if every job did that.
-        So it passes them only while another job's step waits behind them, and so lends them a slot that they can use.
+        Each step is a new Run, so it would wait behind all tasks, and the jobs that have not begun would wait with it.
+        So it takes the turn of the oldest of those jobs. But a step may need one of the tasks. So one job's step stays
+        behind them, and thereby *lends* them its slot.
+
+        For example, jobs a and b fill two Pods of one slot. Job c has waited since 0:01, and tasks since 0:02.
+
+        - At 0:10 a's first step ends, and a task takes the slot. No job lends yet, so a's second step gets 0.
+        - At 0:20 the same happens to b. Now a lends, so b's second step is queued as of 0:00, just ahead of c.
         """
-        with_pod = (latest for latest in self._latest.values() if latest.pod)  # few, however many jobs wait to begin
-        lent_on = {run.job_slot for run in self._rivals_of(step, with_pod) if run.job_slot and not run.queued_as_of}
-        if not lent_on:
+        # Does another job lend its slot?
+        begun = (latest for latest in self._latest.values() if latest.pod)  # few, however many jobs wait to begin
+        lending_pods = {run.job_slot for run in self._rivals_of(step, begun) if run.job_slot and not run.queued_as_of}
+        if not lending_pods:
             return 0
+
+        # Does a job wait to begin?
         rivals = self._rivals_of(step, self._latest.values())
-        turn = min((run.arrival - SECOND for run in rivals if not run.job_slot and run is not step), default=0)
-        if not turn or pod in lent_on:
-            return turn
-        return turn if self._can_tasks_use(step.pool, lent_on) else 0  # last, because it reads the pool's backlog
+        oldest_arrival = min((run.arrival for run in rivals if not run.job_slot and run is not step), default=None)
+        if oldest_arrival is None:
+            return 0
+
+        # Is a lent slot as good for the tasks as this one? That comes last, because it reads the pool's backlog.
+        if pod in lending_pods or self._can_tasks_use(step.pool, lending_pods):
+            return oldest_arrival - SECOND
+        return 0
 
     def _can_tasks_use(self, pool: PoolKey, names: Iterable[str]) -> bool:
         """Whether one of these Pods is available, and no waiting task may be tied to another."""
