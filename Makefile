@@ -454,7 +454,7 @@ bench.gangs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers.gang_backlog $
 bench.waits = $(BIN)/python -m benchmarks.waits $(ONLY:%=--only %) $(SEEDS:%=--seeds %) $(NODES:%=--nodes %) \
   $(if $(TRACE),--trace "$(TRACE)") $(if $(CONFIG),--config "$(CONFIG)")
 bench.days = $(BIN)/python -m benchmarks.days $(ONLY:%=--only %) $(AGAINST:%=--against %) $(SAVE:%=--save %) \
-  $(UIDS:%=--uids %) $(PROCESSES:%=--workers %) $(if $(KRUNTIMES),--kruntimes)
+  $(UIDS:%=--uids %) $(PROCESSES:%=--workers %) $(if $(KRUNTIMES),--kruntimes) $(if $(RULES),--rules) $(WITHOUT:%=--without %)
 bench.growth = $(BIN)/python -m benchmarks.growth $(if $(ONLY),--only "$(ONLY)") $(GROW:%=--grow %)
 # conda-forge builds Python with PGO and LTO, as Docker does for the image's base.
 bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMAGE_PYTHON))/python && $(WITH_APISERVER) \

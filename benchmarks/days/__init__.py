@@ -4,6 +4,7 @@ The real scheduler and guard run beside the test kit's kruntimes, on a virtual c
 
 - `__main__`: the command.
 - `days`: the named days, and how a seed draws one.
+- `rules`: the rules for Runs that are a matter of policy, the day that needs each, and how to switch it off.
 - `work`: the tasks, Workflows, sessions and functions that arrive in a day.
 - `play`: plays one day. `pool` is its Nodes and its Deployment, and `users` submit its work.
 - `outcomes`: what a day has cost each class of work, and when that is clearly worse. `released.jsonl` has those of the

@@ -16,6 +16,7 @@ from benchmarks.days import outcomes, report
 from benchmarks.days.days import NAMED, day_named
 from benchmarks.days.outcomes import Outcome, Outcomes
 from benchmarks.days.play import Play, play
+from benchmarks.days.rules import RULES
 
 _USUAL_SEEDS: Final = "1-60"
 
@@ -23,10 +24,13 @@ _USUAL_SEEDS: Final = "1-60"
 def main(argv: Sequence[str] | None = None) -> None:
     """Play the days, print the tables, and end with the days that are worse."""
     arguments = _parse_arguments(argv)
+    if arguments.rules:
+        _compare_rules(arguments)
+        return
     days = arguments.only or [*NAMED, *_days(_USUAL_SEEDS)]
     before = _read_comparable(arguments.against, days)
 
-    plays = [Play(day, arguments.uids) for day in days]
+    plays = [Play(day, arguments.uids, without=arguments.without) for day in days]
     if arguments.kruntimes:
         plays += [Play(day, arguments.uids, has_berth=False) for day in days]
     results = _play_all(plays, arguments.workers)
@@ -46,6 +50,18 @@ def main(argv: Sequence[str] | None = None) -> None:
         report.print_named_days(sides)
         report.print_figures(sides)
     _print_worse_days(before, played, arguments)
+
+
+def _compare_rules(arguments: argparse.Namespace) -> None:
+    """Play each rule's day with and without it."""
+    rules = {name: rule for name, rule in RULES.items() if not arguments.only or rule.day in arguments.only}
+    with_rules = {rule.day: Play(rule.day, arguments.uids) for rule in rules.values()}
+    without = {name: Play(rule.day, arguments.uids, without=name) for name, rule in rules.items()}
+    results = _play_all([*with_rules.values(), *without.values()], arguments.workers)
+    report.print_rules(
+        {day: results[each][0] for day, each in with_rules.items()},
+        {name: results[each][0] for name, each in without.items()},
+    )
 
 
 def _read_comparable(file: Path, days: list[str]) -> Outcomes:
@@ -68,6 +84,8 @@ def _print_worse_days(before: Outcomes, played: Outcomes, arguments: argparse.Na
     command = "make bench NAME=days"
     if arguments.uids:
         command += f" UIDS={arguments.uids}"
+    if arguments.without:
+        command += f" WITHOUT={arguments.without}"
     if arguments.against != outcomes.RELEASED:
         command += f" AGAINST={arguments.against}"
     findings = {day: "; ".join(outcomes.what_is_worse(before[day], played[day])) for day in before}
@@ -88,6 +106,8 @@ def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--against", type=Path, default=outcomes.RELEASED, metavar="FILE", help="compare with these outcomes")
     add("--save", type=Path, metavar="FILE", help="write the outcomes to this file")
     add("--kruntimes", action="store_true", help="also play the days under kruntimes' own placement")
+    add("--rules", action="store_true", help="only play each rule's day, with and without the rule")
+    add("--without", choices=RULES, default="", metavar="RULE", help="switch this rule off")
     add("--uids", type=int, default=0, metavar="SEED", help="give the objects other UIDs")
     add("--workers", type=int, default=2, choices=range(1, 257), metavar="COUNT", help="how many days to play at once")
     arguments = parser.parse_args(argv)

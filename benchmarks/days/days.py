@@ -14,11 +14,17 @@ class Class(StrEnum):
     RETRIED_TASK = "tasks with retries"
     URGENT_TASK = "urgent tasks"
     BACKLOG = "tasks of a backlog"
+    STEADY_TASK = "steady tasks"
+    """Their user keeps a fixed number of them unfinished, until all have been submitted."""
     WORKFLOW = "Workflows"
     URGENT_WORKFLOW = "urgent Workflows"
     MATRIX = "matrices"
     PULL_REQUEST = "pull requests"
     """A small Workflow that arrives just after another team's matrix."""
+    CHAINS = "chained Workflows"
+    """Each job needs the one before it, so the Workflow is old when its later jobs arrive."""
+    FAN_OUT = "Workflows that wait for tasks"
+    """The first step of the only job submits tasks, and the second runs until they have ended."""
     SESSION = "sessions"
     URGENT_SESSION = "urgent sessions"
     FUNCTION = "functions"
@@ -39,10 +45,14 @@ class Incident(StrEnum):
     SCALE_UP = "scale-up"
     SCALE_DOWN = "scale-down"
     BROKEN_POD = "broken Pod"
+    """`count` Pods fail each Run after `lasts` seconds, or after one."""
+    STUCK_POD = "Pod that claims nothing"
     BROKEN_BUILDS = "Pod that fails builds"
     RESTART = "restart of Berth"
     DEAD_NODE = "dead Node"
     """The Pods of `count` Nodes fall silent, and are deleted after `seconds`."""
+    DELETED_STEP = "deleted step"
+    """Somebody deletes a running step on the Node that a drain takes first."""
 
 
 FAULTS: Final = (Incident.BROKEN_POD, Incident.BROKEN_BUILDS, Incident.BROKEN_ROLLOUT)
@@ -55,6 +65,10 @@ class Event(NamedTuple):
     what: Incident | Class
     count: int = 1
     seconds: int = 0
+    lasts: int = 0
+    """How long each task, session or function lasts, or the one step after a job's checkout. With 0, that is drawn."""
+    team: str | None = None
+    """The team of this work, in place of the usual one. With "" it has none."""
 
     def __str__(self) -> str:
         return f"{self.what} ({self.count})" if self.count > 1 else self.what
@@ -108,7 +122,7 @@ def _beside_a_matrix(class_: Class) -> Day:
     return Day(4, 2, {}, (Event(0, Class.MATRIX, 60), *(Event(at, class_) for at in range(60, 540, 60))))
 
 
-NAMED: Final = {
+_COMMON_CASES: Final = {
     "ci": _ci(),
     "ci-sessions": _ci()._replace(loads={Class.WORKFLOW: 58, Class.SESSION: 17}),
     "ci-scale-up": _ci(Event(300, Incident.SCALE_UP, 6))._replace(pods=6, loads={Class.WORKFLOW: 140}),
@@ -137,6 +151,71 @@ NAMED: Final = {
     "urgent-sessions": Day(6, 4, {Class.TASK: 100, Class.URGENT_SESSION: 25}),
     "dead-zone": _tasks(40, Event(60, Incident.DEAD_NODE, 2, seconds=30), Event(65, Class.BACKLOG, 30)),
 }
+
+
+def _events(pods: int, slots: int, *events: Event) -> Day:
+    return Day(pods, slots, {}, events)
+
+
+def _sweep_on_new_pods(pods: int, slots: int, busy_seconds: int, *events: Event) -> Day:
+    """Long tasks fill the pool, and it grows by half. So the faulty Runs of `events` fail only on the new Pods."""
+    long_tasks = Event(0, Class.LONG_TASK, pods * slots, lasts=busy_seconds)
+    return _events(pods, slots, long_tasks, Event(5, Incident.SCALE_UP, pods // 2), *events)
+
+
+def _behind_a_function(step_seconds: int, tasks: Event) -> Day:
+    """A matrix fills the pool. Then a function arrives, which may not take the slot of a job, and then the tasks."""
+    matrix = Event(0, Class.MATRIX, 8, lasts=step_seconds, team="")
+    return _events(4, 2, matrix, Event(1, Class.FUNCTION, 2, lasts=60), tasks)
+
+
+_PULL_REQUESTS_AND_MATRIX: Final = (Event(0, Class.PULL_REQUEST, 4, team=""), Event(1, Class.MATRIX, 40, team=""))
+
+HARD_CASES: Final = {
+    "quiet-night": _events(4, 2, Event(0, Class.FAULTY, 24, seconds=3600), Event(3600, Class.LONG_TASK, 8)),
+    "slow-failures": _events(3, 4, Event(0, Incident.BROKEN_POD, lasts=240), Event(1, Class.LONG_TASK, 180)),
+    "repaired-sweep": _sweep_on_new_pods(4, 4, 900, Event(40, Class.FAULTY, 36), Event(180, Class.TASK, 8, lasts=600)),
+    "tasks-amid-a-sweep": _sweep_on_new_pods(
+        2, 2, 900, Event(40, Class.FAULTY, 150, seconds=600), Event(100, Class.TASK, 8, seconds=400)
+    ),
+    "sweep-reaches-all-pods": _sweep_on_new_pods(2, 2, 100, Event(40, Class.FAULTY, 80), Event(700, Class.TASK, 6)),
+    "sessions-and-a-stuck-pod": _events(
+        4, 2, Event(0, Incident.STUCK_POD), Event(1, Class.SESSION, 30, 3000, lasts=60)
+    ),
+    "sessions-and-a-cache": _events(
+        1,
+        2,
+        Event(0, Class.CACHED_TASK, 30, seconds=900),
+        Event(5, Incident.SCALE_UP, 2),
+        Event(45, Class.SESSION, 6, seconds=900, lasts=280),
+    ),
+    "sessions-beside-long-tasks": Day(
+        8, 4, {Class.LONG_TASK: 65}, (Event(0, Class.SESSION, 20, 1800, lasts=60),), 1800
+    ),
+    "three-broken-pods": _tasks(50, Event(30, Incident.BROKEN_POD, 3), seconds=150),
+    "late-functions": _behind_a_function(0, Event(2, Class.BACKLOG, 160, lasts=10)),
+    "burst-beside-long-jobs": _behind_a_function(300, Event(2, Class.BACKLOG, 120, lasts=3)),
+    "matrix-beside-tasks": _events(
+        2, 2, Event(0, Class.MATRIX, 24, team=""), Event(1, Class.STEADY_TASK, 600, lasts=15)
+    ),
+    "jobs-before-a-matrix": _events(2, 2, *_PULL_REQUESTS_AND_MATRIX),
+    "long-tasks-between-steps": _events(2, 2, *_PULL_REQUESTS_AND_MATRIX, Event(2, Class.LONG_TASK, 4, lasts=120)),
+    "old-workflow": _events(2, 2, Event(0, Class.CHAINS, 6), Event(100, Class.PULL_REQUEST, 4, seconds=400, team="")),
+    "jobs-wait-for-tasks": _events(2, 2, Event(0, Class.FAN_OUT, 4), Event(1, Class.FUNCTION, lasts=60)),
+    "eighth-slot": _events(
+        4,
+        2,
+        Event(0, Class.LONG_TASK, lasts=400, team="data"),
+        Event(2, Class.MATRIX, 12, lasts=900),
+        Event(340, Class.PULL_REQUEST),
+    ),
+    "deleted-step": Day(
+        4, 2, {Class.WORKFLOW: 70}, (Event(90, Incident.DELETED_STEP), Event(120, Incident.DRAIN)), 300
+    ),
+}
+"""Each is built around one rule or one weakness, so the figures over all days leave them out."""
+
+NAMED: Final = _COMMON_CASES | HARD_CASES
 
 
 # --- the days of seeds ------------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from benchmarks.days.days import FAULTS, Class, Incident, day_named
-from benchmarks.days.pool import Removal
+from benchmarks.days.pool import Pool
 from benchmarks.days.work import Work, draw_work
 
 RELEASED: Final = Path(__file__).with_name("released.jsonl")
@@ -53,29 +53,31 @@ class Tally(msgspec.Struct, omit_defaults=True):
         return waits[math.ceil(0.9 * len(waits)) - 1] if waits else math.nan
 
 
-class Outcome(msgspec.Struct):
+class Outcome(msgspec.Struct, omit_defaults=True):
     """One line of a file of outcomes."""
 
     day: str
     checksum: int
     tallies: dict[str, Tally]
+    paused_seconds: int = 0
+    """For how long healthy Pods were paused, all added up."""
 
 
 Outcomes = dict[str, Outcome]
 """By the name of the day."""
 
 
-def outcome_of(day: str, work: list[Work], removals: list[Removal]) -> Outcome:
+def outcome_of(day: str, work: list[Work], pool: Pool) -> Outcome:
     """Count the results of a day that has been played."""
     results: list[tuple[str, str, int]] = [(each.class_, each.result, each.waited) for each in work]
-    results += [(each.what, "hung" if each.seconds is None else "done", each.seconds or 0) for each in removals]
+    results += [(each.what, "hung" if each.seconds is None else "done", each.seconds or 0) for each in pool.removals]
     tallies = {}
     for name in (*Class, *REMOVALS):
         counts = Counter(result for class_, result, _ in results if class_ == name)
         waits = sorted(waited for class_, result, waited in results if class_ == name and result == "done")
         if counts and name is not Class.FAULTY:
             tallies[name.value] = Tally(counts["lost"], counts["hung"], dict(Counter(waits)))
-    return Outcome(day, checksum_of(day), tallies)
+    return Outcome(day, checksum_of(day), tallies, pool.paused_seconds)
 
 
 def checksum_of(name: str) -> int:
@@ -115,6 +117,8 @@ def what_is_worse(before: Outcome, after: Outcome) -> Iterator[str]:
             yield f"{name} mean {old.mean:.0f} -> {new.mean:.0f} s"
         elif new.p90 > 1.5 * old.p90 + 3 * chance_seconds:
             yield f"{name} p90 {old.p90:.0f} -> {new.p90:.0f} s"
+    if after.paused_seconds > 1.5 * before.paused_seconds + 300:
+        yield f"healthy Pods paused {before.paused_seconds} -> {after.paused_seconds} s"
 
 
 def what_is_worse_on_many_days(before: Outcomes, after: Outcomes) -> Iterator[str]:

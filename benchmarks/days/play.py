@@ -1,11 +1,13 @@
 """Plays one day, a virtual second at a time."""
 
 import asyncio
+from contextlib import nullcontext
 from typing import Final, NamedTuple
 
 from benchmarks.days.days import Day, Incident, day_named
 from benchmarks.days.outcomes import Outcome, outcome_of
 from benchmarks.days.pool import Pool, Removal
+from benchmarks.days.rules import RULES
 from benchmarks.days.story import Story
 from benchmarks.days.users import Users
 from benchmarks.days.work import TEAM_LABEL, URGENT, draw_work
@@ -36,11 +38,14 @@ class Play(NamedTuple):
     uids: int = 0
     has_berth: bool = True
     """Without Berth, kruntimes' scheduler places the Runs, and there is no guard."""
+    without: str = ""
+    """The name of a rule that is switched off."""
 
 
 def play(what: Play) -> tuple[Outcome, str]:
     """Return the day's outcome and its story."""
-    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+    switch = RULES[what.without].switched_off() if what.without else nullcontext()
+    with switch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(_play(what))
 
 
@@ -71,7 +76,7 @@ async def _play(what: Play) -> tuple[Outcome, str]:
             await cluster.run_for(1)
             now += 1
             story.step(now)
-    return outcome_of(what.day, work, pool.removals), story.tell(work)
+    return outcome_of(what.day, work, pool), story.tell(work)
 
 
 def _goes_on(cluster: VirtualCluster, users: Users, pool: Pool, now: int) -> bool:

@@ -12,7 +12,9 @@ from typing import Final
 
 from benchmarks.days.days import Day, Event, Incident
 from benchmarks.days.work import BUILD_STEP
-from testkit.builders import node_for_runs, runtime_pod
+from berth_server.state.pauses import Pauses
+from testkit.builders import RUN_POOL, node_for_runs, runtime_pod
+from testkit.kruntimes.scripts import Result
 from testkit.kruntimes.virtual import VirtualCluster
 from testkit.kruntimes.virtual_guard import VirtualGuard, as_replica
 
@@ -29,6 +31,7 @@ class Pod:
     version: int
     ready_at: float
     fault: Incident | None = None
+    fails_after: int = 1
     deleted_at: int | None = None
     is_ready: bool = False
     is_released: bool = False
@@ -51,6 +54,8 @@ class Pool:
     def __init__(self, cluster: VirtualCluster, day: Day, guard: VirtualGuard | None, seed: str) -> None:
         self.pods: dict[str, Pod] = {}
         self.removals: list[Removal] = []
+        self.paused_seconds = 0
+        """For how long healthy Pods have been paused, all added up."""
         self._cluster = cluster
         self._guard = guard
         self._rng = Random(f"pool {seed}")
@@ -71,12 +76,14 @@ class Pool:
         replicas = [pod for pod in self.pods.values() if not pod.is_released]
         nodes = list(dict.fromkeys(pod.node for pod in replicas))[: event.count]
         match event.what:
-            case Incident.BROKEN_POD | Incident.BROKEN_BUILDS:
-                replicas[len(replicas) // 2].fault = event.what
+            case Incident.BROKEN_POD | Incident.BROKEN_BUILDS | Incident.STUCK_POD:
+                _break_pods(replicas, event)
+            case Incident.DELETED_STEP:
+                executing = self._cluster.kruntimes.executing()
+                step = next(run for run, pod in executing.items() if self.pods[pod].node in nodes)
+                await self._cluster.kruntimes.delete("Run", step)
             case Incident.DEAD_NODE:
-                for pod in (pod for pod in replicas if pod.node in nodes):
-                    self._cluster.kruntimes.runtimeds[pod.name].is_frozen = True
-                    pod.deleted_at = event.at + event.seconds
+                self._silence([pod for pod in replicas if pod.node in nodes], event)
             case Incident.CORDON | Incident.DRAIN:
                 for node in nodes:
                     await self._cordon(node, event)
@@ -94,6 +101,11 @@ class Pool:
                 youngest = replicas[-event.count :]
                 self.removals.append(Removal(event.what, [pod.name for pod in youngest], event.at))
                 await self._release(youngest)
+
+    def _silence(self, pods: list[Pod], event: Event) -> None:
+        for pod in pods:
+            self._cluster.kruntimes.runtimeds[pod.name].is_frozen = True
+            pod.deleted_at = event.at + event.seconds
 
     async def _cordon(self, node: str, event: Event) -> None:
         self._cordoned.add(node)
@@ -113,6 +125,16 @@ class Pool:
         await self._drain(now)
         await self._roll_out(now)
         await self._start_pods(now)
+        self._count_pauses()
+
+    def _count_pauses(self) -> None:
+        if self._cluster.is_berth_down:
+            return
+        state = self._cluster.berth.service.state
+        paused = state.indexes.get(Pauses).of(RUN_POOL)
+        names = {pod.name for pod in state.candidates.values() if pod.uid in paused}
+        healthy = (pod for pod in self.pods.values() if pod.fault is None and pod.deleted_at is None)
+        self.paused_seconds += sum(pod.name in names for pod in healthy)
 
     async def _forget_deleted_pods(self, now: int) -> None:
         kruntimes = self._cluster.kruntimes
@@ -166,6 +188,8 @@ class Pool:
             if pod.fault and (runtimed := kruntimes.runtimeds.get(pod.name)):
                 runtimed.fails_runs = pod.fault is Incident.BROKEN_POD
                 runtimed.failing_step = BUILD_STEP
+                runtimed.failure = Result(pod.fails_after, has_failed=True)
+                runtimed.is_healthy = pod.fault is not Incident.STUCK_POD
 
     def _add_pod(self, ready_at: float) -> None:
         # Equal scores go to the first name, so the names are random, as those of a Deployment are.
@@ -183,3 +207,12 @@ class Pool:
         self._nodes.append(node)
         self._cluster.berth.put(node_for_runs(node))
         return node
+
+
+def _break_pods(replicas: list[Pod], event: Event) -> None:
+    """A Pod that claims nothing matters only if a quiet pool uses it, so it is the one with the first name."""
+    is_stuck = event.what is Incident.STUCK_POD
+    pods = sorted(replicas, key=lambda pod: pod.name) if is_stuck else replicas[len(replicas) // 2 :]
+    for pod in pods[: event.count]:
+        pod.fault = Incident(event.what)
+        pod.fails_after = event.lasts or 1

@@ -4,8 +4,9 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from benchmarks.days.days import FAULTS, NAMED, Class, Day, Incident, day_named
-from benchmarks.days.outcomes import REMOVALS, Outcomes, Tally, total
+from benchmarks.days.days import FAULTS, HARD_CASES, NAMED, Class, Day, Incident, day_named
+from benchmarks.days.outcomes import REMOVALS, Outcome, Outcomes, Tally, total, what_is_worse
+from benchmarks.days.rules import RULES
 from benchmarks.days.users import SESSION_PATIENCE
 from benchmarks.days.work import WORKFLOWS
 
@@ -67,6 +68,8 @@ def print_classes(sides: Sides) -> None:
         if tallies[-1].count:
             rows.append([title, *_cells(tallies)])
     _print_table(_heads(sides), rows)
+    paused = (sum(each.paused_seconds for each in outcomes.values()) for outcomes in sides.values())
+    print(f"Healthy Pods were paused for {' / '.join(map(str, paused))} s.\n")
 
 
 def print_named_days(sides: Sides) -> None:
@@ -74,6 +77,15 @@ def print_named_days(sides: Sides) -> None:
     days = [name for name in NAMED if all(name in outcomes for outcomes in sides.values())]
     rows = [[name, *_cells([total([outcomes[name]], *Class) for outcomes in sides.values()])] for name in days]
     _print_table(_heads(sides), rows)
+
+
+def print_rules(with_rules: Outcomes, without: Mapping[str, Outcome]) -> None:
+    """Print what becomes clearly worse on each rule's day without the rule."""
+    rows = []
+    for name, outcome in without.items():
+        findings = "; ".join(what_is_worse(with_rules[outcome.day], outcome))
+        rows.append([name, RULES[name].says, outcome.day, findings or "nothing is clearly worse"])
+    _print_table(["rule", "says", "day", "with it -> without it"], rows)
 
 
 def _heads(sides: Sides) -> list[str]:
@@ -86,13 +98,13 @@ def _cells(tallies: list[Tally]) -> list[str]:
 
 
 def print_figures(sides: Sides) -> None:
-    """Print what users feel, over all days to which it applies."""
+    """Print what users feel, over all days to which it applies, except the hard cases."""
     rows = [[figure.title, *(_with_range(figure, outcomes) for outcomes in sides.values())] for figure in _FIGURES]
     _print_table(["in brackets: the range over pools of 2-4, 5-9 and 10-40 Pods", *sides], rows)
 
 
 def _with_range(figure: _Figure, outcomes: Outcomes) -> str:
-    days = {name: day for name in outcomes if figure.counts(day := day_named(name))}
+    days = {name: day for name in outcomes if name not in HARD_CASES and figure.counts(day := day_named(name))}
 
     def measure(pods: Iterable[int]) -> float:
         tally = total((outcomes[name] for name, day in days.items() if day.pods in pods), *figure.classes)

@@ -51,6 +51,8 @@ class Story:
         for removal in self._pool.removals:
             end = "never ended" if removal.seconds is None else f"took {removal.seconds} s"
             lines.append(f"The {removal.what} at {removal.began_at} s {end}.")
+        if self._pool.paused_seconds:
+            lines.append(f"Healthy Pods were paused for {self._pool.paused_seconds} s.")
         for class_ in Class:
             members = [each for each in work if each.class_ is class_ and class_ is not Class.FAULTY]
             undone = [each for each in members if each.result != "done"]
@@ -75,6 +77,10 @@ class Story:
             labels = run["metadata"].get("labels", {})
             if labels.get(UID_LABEL) == uid:
                 jobs[labels[JOB_LABEL]].append(run)
+        statuses = status_of(cache.all("WorkflowRun")[work.name]).get("jobs", {})
+        for job, status in statuses.items():
+            if any("runName" in step and not cache.get("Run", step["runName"]) for step in status["steps"]):
+                return f"a step of job {job} was deleted"
         last_runs = {job: runs[-1] for job, runs in jobs.items()}
         if unsuccessful := [job for job, run in last_runs.items() if phase_of(run) != "Succeeded"]:
             job = unsuccessful[0]

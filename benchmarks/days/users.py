@@ -6,19 +6,22 @@ from typing import Final
 from benchmarks.days.days import Class
 from benchmarks.days.work import SESSIONS, WORKFLOWS, Work
 from testkit.kruntimes import manifests, statuses
-from testkit.kruntimes.controller import WORKSPACE, phase_of
+from testkit.kruntimes.controller import WORKSPACE, name_of, phase_of
 from testkit.kruntimes.played import Kruntimes
+from testkit.kruntimes.workflows import run_name
 
 SESSION_PATIENCE: Final = 60
 """After these seconds, the SDKs delete a session that is not Ready."""
 _SESSION_TRIES: Final = 10
+_UNFINISHED_STEADY_TASKS: Final = 30
 
 
 class Users:
     """Call `step` once a second."""
 
     def __init__(self, kruntimes: Kruntimes, work: list[Work]) -> None:
-        self.coming = deque(work)
+        self.coming = deque(each for each in work if each.class_ is not Class.STEADY_TASK)
+        self._steady = deque(each for each in work if each.class_ is Class.STEADY_TASK)
         self.open: list[Work] = []
         self._kruntimes = kruntimes
         self._began = kruntimes.cache.api.now()
@@ -30,7 +33,7 @@ class Users:
     def are_waiting(self) -> bool:
         """Whether any work has yet to end. A function never ends, so it is enough that it serves."""
         unserved = (work for work in self.open if work.result != "done" and work.class_ is not Class.FAULTY)
-        return bool(self.coming) or any(unserved)
+        return bool(self.coming or self._steady) or any(unserved)
 
     async def step(self, now: int) -> None:
         """Look at the open work, and submit what is due."""
@@ -41,9 +44,21 @@ class Users:
         self._starts_seen = len(starts)
 
         self.open = [work for work in self.open if await self._follow(work, now)]
+        for work in self.open:
+            if work.tasks:
+                await self._play_steps(work)
         while self.coming and self.coming[0].at <= now:
             self.open.append(self.coming.popleft())
             await self._submit(self.open[-1])
+        await self._refill(now)
+
+    async def _refill(self, now: int) -> None:
+        unfinished = sum(work.class_ is Class.STEADY_TASK for work in self.open)
+        for _ in range(_UNFINISHED_STEADY_TASKS - unfinished):
+            if self._steady and self._steady[0].at <= now:
+                self.open.append(self._steady.popleft())
+                self.open[-1].at = now
+                await self._submit(self.open[-1])
 
     async def _submit(self, work: Work) -> None:
         """A person whose cache was lost with its Pod makes a new one."""
@@ -56,6 +71,18 @@ class Users:
             if is_lost or workspace is None:
                 await kruntimes.create(manifests.workspace(name))
         await kruntimes.create(work.manifest)
+
+    async def _play_steps(self, work: Work) -> None:
+        """Do what the scripts of a job do: the first step submits tasks, and the second ends after them."""
+        kruntimes = self._kruntimes
+        executing = kruntimes.executing()
+        names = {name_of(task) for task in work.tasks}
+        second_step = run_name(work.name, "job", "s1")
+        if run_name(work.name, "job", "s0") in executing and names.isdisjoint(kruntimes.phases()):
+            for task in work.tasks:
+                await kruntimes.create(task)
+        elif second_step in executing and names.isdisjoint(kruntimes.unfinished()):
+            kruntimes.finish(second_step)
 
     async def _follow(self, work: Work, now: int) -> bool:
         """Record the result if there is one, and return whether the work is still open."""

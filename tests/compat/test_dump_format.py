@@ -174,11 +174,12 @@ def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
     assert Counter(row["comparison"] for row in json.loads(result.stdout)["decisions"]) == want_comparisons
 
 
-def test_volumes_devices_and_gangs_replay_as_they_did_but_not_a_probe_that_its_pause_does_not_name():
+def test_volumes_devices_and_gangs_replay_as_they_did_but_not_the_probes_that_no_pause_names():
     result = berth("replay", "-", "-o", "json", text=stored("dump-2-1d1710de-records"))
-    *others, probe = json.loads(result.stdout)["decisions"]
-    assert [row["comparison"] for row in others] == ["identical"] * 33
-    assert probe["replayed"]["summary"].endswith("1 RuntimePodPaused")
+    decisions = json.loads(result.stdout)["decisions"]
+    others = [row["replayed"]["summary"] for row in decisions if row["comparison"] != "identical"]
+    assert len(decisions) == 34
+    assert others == ["unschedulable: 0/2 runtime pods: 1 InsufficientCapacity, 1 RuntimePodPaused"] * 2
 
 
 def test_a_replay_compares_the_messages_too():

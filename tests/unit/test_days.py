@@ -7,6 +7,7 @@ from benchmarks.days.__main__ import main
 from benchmarks.days.days import NAMED, Class, Incident, day_named
 from benchmarks.days.outcomes import Outcome, Tally, total, what_is_worse
 from benchmarks.days.play import Play, play
+from benchmarks.days.rules import RULES
 from benchmarks.days.work import draw_work
 
 SEEDS = [str(seed) for seed in range(1, 61)]
@@ -29,6 +30,7 @@ def test_the_seeds_draw_every_class_and_incident():
     days = [day_named(seed) for seed in SEEDS]
     drawn = {name for day in days for name in (*day.loads, *(event.what for event in day.events))}
     only_named = {Class.URGENT_SESSION, Incident.CORDON, Incident.BROKEN_ROLLOUT, Incident.DEAD_NODE}
+    only_named |= {Class.STEADY_TASK, Class.CHAINS, Class.FAN_OUT, Incident.STUCK_POD, Incident.DELETED_STEP}
     assert drawn == {*Class, *Incident} - only_named
 
 
@@ -55,6 +57,38 @@ def test_the_last_release_has_played_the_days_as_they_are():
 )
 def test_only_a_clear_difference_is_flagged(before, after, expected):
     assert list(what_is_worse(Outcome("1", 0, {"tasks": before}), Outcome("1", 0, {"tasks": after}))) == expected
+
+
+@pytest.mark.parametrize(("before", "after", "is_flagged"), [(0, 300, False), (0, 301, True), (2000, 3000, False)])
+def test_a_much_longer_pause_of_healthy_pods_is_flagged(before, after, is_flagged):
+    assert any(what_is_worse(Outcome("1", 0, {}, before), Outcome("1", 0, {}, after))) == is_flagged
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("day", "want_paused"), [("sweep-reaches-all-pods", True), ("quiet-broken-pod", False)])
+def test_only_the_pauses_of_healthy_pods_count(day, want_paused):
+    outcome, _ = play(Play(day))
+    assert bool(outcome.paused_seconds) == want_paused
+
+
+@pytest.mark.costly
+def test_the_story_names_a_deleted_step():
+    _, story = play(Play("deleted-step"))
+    assert "was deleted." in story
+
+
+def test_each_rule_has_a_named_day_of_its_own_and_can_be_switched_off():
+    assert len({rule.day for rule in RULES.values()} & NAMED.keys()) == len(RULES)
+    for rule in RULES.values():
+        with rule.switched_off() as replacement:
+            assert replacement() == rule.neutral_result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", RULES)
+def test_the_day_of_a_rule_is_clearly_worse_without_it(name):
+    with_rule, without = (play(Play(RULES[name].day, without=off))[0] for off in ("", name))
+    assert any(what_is_worse(with_rule, without))
 
 
 @pytest.mark.parametrize(("lost", "is_flagged"), [(4, False), (5, True)])
@@ -106,6 +140,7 @@ def test_a_saved_day_repeats_itself_and_is_flagged_against_a_better_one(tmp_path
     [
         pytest.param(["--only", "monday"], "'monday' is no day", id="name"),
         pytest.param(["--only", "9-3"], "'9-3' is no day", id="range"),
+        pytest.param(["--without", "luck"], "invalid choice: 'luck'", id="rule"),
         pytest.param(["--against", "missing.jsonl"], "missing.jsonl has no outcomes", id="missing file"),
         pytest.param(["--against", __file__], "test_days.py has no outcomes", id="other file"),
         pytest.param(["--save", "missing/days.jsonl"], "does not exist", id="missing folder"),
