@@ -105,6 +105,9 @@ class Pool:
         viable = [run for run in self.waiting.values() if any(self.could_fit(run, pod) for pod in self.pods.values())]
         self._start_clocks(viable)
         self.now = now
+        for run in viable:
+            if run.must_be_due_at < inf and self._gives_way(run, viable):
+                run.must_be_due_at = max(run.must_be_due_at, now + 2 * CHECK_SECONDS)
 
         # Each other team may have a Run that was due earlier, which drains a Pod and then runs.
         limit = (2 * LONGEST_RUN + CHECK_SECONDS) * (len(self.teams) if self.has_shares else 1 + MAX_RESERVATIONS)
@@ -127,6 +130,17 @@ class Pool:
         latest = self.now + RESERVE_AFTER + 2 * CHECK_SECONDS
         for run in self.waiting.values():
             run.must_be_due_at = min(run.must_be_due_at, latest) if run in firsts else inf
+
+    def _gives_way(self, run, viable):
+        """Whether the Run needs just any slot, its team has most slots, and a team without any waits."""
+        if not self.has_shares or run.is_large or run.workspace_on or len(run.requests) > 1:
+            return False
+        slots = Counter()
+        for pod in self.pods.values():
+            for placed in pod.runs:
+                slots[placed.team] += (pod.capacity if placed.is_session else placed.requests)["runs"]
+        has_most = 2 * slots[run.team] > sum(pod.capacity["runs"] for pod in self.pods.values())
+        return has_most and any(other.priority == run.priority and not slots[other.team] for other in viable)
 
     # --- the order --------------------------------------------------------------------------------------------------
 
