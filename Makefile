@@ -461,9 +461,10 @@ bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMA
   $(MAKE) --no-print-directory venv VENV=.venv-pythons/image PYTHON=$$python \
   && .venv-pythons/image/bin/python -m benchmarks.published $(AGAIN:%=--again %)
 bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
+bench.workflow = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.large_workflow
 
 .PHONY: bench
-bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, days, growth, headline, full-size, lived-in, peers, sizing or published
+bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, days, growth, headline, full-size, lived-in, peers, sizing, workflow or published
 	@$(call named,bench,parts)
 
 agree.groups = $(WITH_APISERVER) $(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py

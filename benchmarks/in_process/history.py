@@ -52,7 +52,7 @@ async def _recording() -> list[Figure]:
     def record() -> None:
         service.decisions.record(cycle.item, decisions.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
         for _ in range(3):
-            service.state.journal.append((service.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
+            service.state.journal.record((service.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
 
     whole, part = seconds / PLACED, timeit.timeit(record, timer=time.thread_time, number=ROUNDS) / ROUNDS
     await service.stop()

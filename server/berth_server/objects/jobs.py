@@ -8,7 +8,7 @@ inside an Action is followed by a slash and the name of the Action's own step.
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import field, replace
 from enum import Enum
 from typing import Final
 
@@ -39,6 +39,8 @@ class WorkflowJob:
     has_finished_step: bool = False
     runs: tuple[str, ...] = ()
     """The names of the Runs that the status shows, in order. kruntimes creates a Run before it shows it."""
+    awaited_run: str = ""
+    """The last of them, if the status does not show its end yet. If that Run is deleted, the job hangs for ever."""
     calls: str = ""
     """The name of the WorkflowRun that the job has called, or ""."""
     needs: tuple[str, ...] = field(default=(), metadata=PSEUDONYM)
@@ -47,6 +49,10 @@ class WorkflowJob:
     def position(self, step: str) -> int:
         """Return how many steps come before this one, or -1 if the job has no such step."""
         return self.steps.index(step) if step in self.steps else -1
+
+    def awaits_run_after(self, name: str) -> bool:
+        """Whether the status awaits a later Run than the one with this name, which may be "" for none."""
+        return bool(self.awaited_run) and name in ("", *self.runs[:-1])
 
 
 @read_only
@@ -82,6 +88,13 @@ def progress(job: WorkflowJob | None, step: str = "", phase: str = "", *, was_as
 def workflow_key(run: Item) -> RelatedKey:
     """Return the key under which the state has the WorkflowRun of a step."""
     return run.kind, WORKFLOW_RUN, run.namespace, run.workflow.partition("/")[2]
+
+
+def sharing_jobs(before: Related, after: Related) -> Related:
+    """Reuse the unchanged jobs of a WorkflowRun's last version. The journal keeps a version for each step."""
+    old = before.value.jobs
+    jobs = {key: old[key] if old.get(key) == job else job for key, job in after.value.jobs.items()}
+    return replace(after, value=replace(after.value, jobs=jobs))
 
 
 def job_in(workflow: Related | None, key: str) -> WorkflowJob | None:

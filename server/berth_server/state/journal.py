@@ -8,11 +8,19 @@ generation.
 """
 
 from collections import deque
+from collections.abc import Mapping
 from enum import Enum
+from sys import getsizeof
 from typing import Any, Final
+
+from berth_server.objects.item import Item
 
 CAPACITY: Final = 16_384
 """The number of entries kept. A Pod or Run causes about eight between its creation and its deletion."""
+MAX_LARGE_BYTES: Final = 8 * 2**20
+"""The most that large entries keep alive together. An object may have a megabyte, and change every second."""
+_LARGE_BYTES: Final = 2048
+_BYTES_PER_LABEL: Final = 150
 
 
 class Table(Enum):
@@ -47,11 +55,30 @@ class Journal(deque[Undo]):
 
     def __init__(self, capacity: int = CAPACITY) -> None:
         super().__init__(maxlen=capacity)
+        self._recorded = 0
+        self._large: deque[tuple[int, int]] = deque()
+        """For each large entry: how many entries were recorded before it, and its bytes."""
+        self._large_bytes = 0
+
+    def record(self, entry: Undo, successor: object = None) -> None:
+        """Add an entry, and drop the oldest ones beyond the limits. `successor` has replaced the entry's value."""
+        self.append(entry)
+        self._recorded += 1
+        if entry[-1] is None or (size := _own_bytes(entry[-1], successor)) < _LARGE_BYTES:
+            return
+
+        while self._large and self._large_bytes + size > MAX_LARGE_BYTES:
+            number, freed = self._large.popleft()
+            self._large_bytes -= freed
+            while len(self) >= self._recorded - number:
+                self.popleft()
+        self._large.append((self._recorded - 1, size))
+        self._large_bytes += size
 
     @property
     def horizon(self) -> int:
         """The oldest generation that the state can be rewound to."""
-        if len(self) != self.maxlen:
+        if len(self) == self._recorded:
             return 0  # no entry has been lost yet
         # Several entries can share a generation, so some entries of the oldest generation may be lost already.
         oldest_generation, _table, _key, _replaced = self[0]
@@ -63,3 +90,23 @@ class Journal(deque[Undo]):
             return False
         newest_generation, _table, _key, _replaced = self[-1]
         return newest_generation >= generation
+
+
+def _own_bytes(value: Any, successor: Any = None) -> int:
+    """Estimate the memory of a value, without the parts that it shares with its successor."""
+    if value is successor:
+        return 0
+    if type(value) is Item:
+        # Most entries are items, which cannot afford the walk below. Their versions share the spec.
+        annotations = _own_bytes(value.annotations)
+        return len(value.message) + len(value.conditions) + len(value.labels) * _BYTES_PER_LABEL + annotations
+
+    if isinstance(value, tuple | list | frozenset):
+        parts = [_own_bytes(part) for part in value]
+    elif isinstance(value, Mapping):
+        kept = successor if isinstance(successor, Mapping) else {}
+        parts = [getsizeof(key) + _own_bytes(part, kept.get(key)) for key, part in value.items()]
+    else:
+        names = getattr(value, "__dataclass_fields__", ())
+        parts = [_own_bytes(getattr(value, name), getattr(successor, name, None)) for name in names]
+    return getsizeof(value) + sum(parts)

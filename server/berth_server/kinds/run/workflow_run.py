@@ -31,10 +31,13 @@ def workflow_of(resource: WorkflowRun, inherited_labels: Collection[str] = ()) -
 def _job_of(job: WorkflowJobStatus, uid: str) -> WorkflowJob:
     steps = dict(_steps_with_runs(job))
     needs = tuple(f"{uid}/{name}" for name in job.pre or ())
+    with_run = [step for step in steps.values() if step.run_name]
+    latest = with_run[-1] if with_run else StepStatus()
     return WorkflowJob(
         steps=tuple(steps),
         has_finished_step=any(step.phase == "Succeeded" for step in steps.values()),
-        runs=tuple(step.run_name for step in steps.values() if step.run_name),
+        runs=tuple(step.run_name for step in with_run),
+        awaited_run="" if latest.phase in FINAL_PHASES else latest.run_name,
         calls=job.workflow_run_name,
         needs=needs,
     )
