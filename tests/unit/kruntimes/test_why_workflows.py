@@ -8,8 +8,10 @@ from berth_server.auth import rights
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.inspection.explain import causes
 from berth_server.inspection.remedies import backlog, runs
+from testkit.builders import runtime_pod, step_of_job, workflow_awaiting
 from testkit.cli import Terminal
 from testkit.fakes.rights import Granting
+from testkit.harness import Harness
 from testkit.kruntimes.manifests import call, function, job, task, workflow, workflow_run
 from testkit.kruntimes.virtual import virtual_cluster
 from testkit.kruntimes.workflows import run_name
@@ -88,6 +90,32 @@ async def test_a_run_shows_the_end_of_its_job_before_the_workflow_does():
         await cluster.berth.set_status("Run", run_name("ci", "a", "s0"), phase="Succeeded")
         cluster.berth.pump()
         assert (await why(cluster)).workflow.facts == ["Waiting for kruntimes to create a Run: b."]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "step", "is_stuck"),
+    [
+        pytest.param((99, 2), "s0", True, id="the first step"),
+        pytest.param((2, 99, 2), "s1", True, id="a later step"),
+        pytest.param((2, 99, 2), "s0", False, id="a finished step"),
+    ],
+)
+async def test_a_job_whose_unfinished_step_was_deleted_is_stuck(seconds, step, is_stuck):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, workflow_run("ci", a=job(*seconds), b=job(9, needs=["a"])))
+        await cluster.run_for(5)
+        name = run_name("ci", "a", step)
+        await cluster.kruntimes.delete("Run", name)
+        await cluster.run_for(5)
+        facts = (await why(cluster)).workflow.facts
+    want = f"Stuck: a (Run {name} is gone, and kruntimes does not replace it)." if is_stuck else "In progress: a."
+    assert set(facts) == {want, "Waiting for other jobs: b (needs a)."}
+
+
+async def test_a_job_is_not_stuck_if_its_next_run_is_ahead_of_the_status():
+    harness = await Harness(runtime_pod(), workflow_awaiting("s0"), step_of_job("s1", "s1", on=runtime_pod())).start()
+    answer = await harness.inspector.explain_pending(ExplainPendingRequest("ns", workload="workflowrun/ci"))
+    assert answer.workflow.summary == "1 job in progress"
 
 
 async def test_first_and_later_steps_have_two_causes_which_are_each_given_once():

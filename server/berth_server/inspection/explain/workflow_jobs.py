@@ -14,12 +14,15 @@ from berth_server.objects.jobs import WORKFLOW_RUN, Progress, WorkflowJob, job_n
 from berth_server.objects.plural import counted, joined
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
+from berth_server.objects.truncation import truncate_middle
 from berth_server.state.cluster import ClusterState
 
 _IN_PROGRESS: Final = "in progress"
 _NEEDS_SLOT: Final = "waiting for a slot"
 _NEEDS_JOBS: Final = "waiting for other jobs"
 _NEEDS_RUN: Final = "waiting for kruntimes to create a Run"
+_LACKS_RUN: Final = "stuck"
+_MAX_PATH_BYTES: Final = 512
 
 
 class WorkflowJobs:
@@ -37,21 +40,27 @@ class WorkflowJobs:
         self._is_asked = kind == WORKFLOW_RUN.lower()
         self._root = self._find(request.namespace, name) if self._is_asked else None
         if self._root is not None:
-            self._add(self._root, prefix="")
+            self._add_with_called(self._root)
 
     def _find(self, namespace: str, name: str) -> Related | None:
         return self._state.related.get(("Run", WORKFLOW_RUN, namespace, name))
 
-    def _add(self, workflow: Related, prefix: str) -> None:
-        title = f"{WORKFLOW_RUN}/{workflow.name}".lower()
-        if title in self.titles:
-            return  # a status that was written by hand may have a cycle
-        self.titles.add(title)
-        for key, job in workflow.value.jobs.items():
+    def _add_with_called(self, root: Related) -> None:
+        """A status that was written by hand may have a cycle of calls, or a chain of thousands."""
+        unvisited = self._open(root, prefix="")
+        while unvisited:
+            key, job, path = unvisited.pop()
             self._jobs[key] = job
-            self._paths[key] = prefix + job_name(key)
-            if called := self._find(workflow.namespace, job.calls):
-                self._add(called, prefix=f"{self._paths[key]}/")
+            self._paths[key] = truncate_middle(path, _MAX_PATH_BYTES)
+            if called := self._find(root.namespace, job.calls):
+                unvisited += self._open(called, prefix=f"{self._paths[key]}/")
+
+    def _open(self, workflow: Related, prefix: str) -> list[tuple[str, WorkflowJob, str]]:
+        """Return the jobs of a WorkflowRun that is met for the first time, with their keys and paths, last first."""
+        title = f"{WORKFLOW_RUN}/{workflow.name}".lower()
+        jobs = {} if title in self.titles else workflow.value.jobs
+        self.titles.add(title)
+        return [(key, job, prefix + job_name(key)) for key, job in reversed(jobs.items())]
 
     def names_of(self, runs: Sequence[Item]) -> list[str]:
         """Return a text such as `build (step compile)` for each step."""
@@ -78,7 +87,7 @@ class WorkflowJobs:
 
         counts = []
         facts = []
-        for state in (_IN_PROGRESS, _NEEDS_SLOT, _NEEDS_JOBS, _NEEDS_RUN):
+        for state in (_IN_PROGRESS, _NEEDS_SLOT, _NEEDS_JOBS, _NEEDS_RUN, _LACKS_RUN):
             if names := names_by_state[state]:
                 counts.append(f"{counted(len(names), 'job')} {state}")
                 facts.append(f"{state[0].upper()}{state[1:]}: {joined(names)}.")
@@ -97,6 +106,8 @@ class WorkflowJobs:
                 continue
             if key in latest and is_waiting(latest[key]):
                 yield _NEEDS_SLOT, name
+            elif job.awaits_run_after(latest[key].name if key in latest else ""):
+                yield _LACKS_RUN, f"{name} (Run {job.awaited_run} is gone, and kruntimes does not replace it)"
             elif stages[key] is Progress.IN_PROGRESS:
                 yield _IN_PROGRESS, name
             elif needed := [self._paths[other] for other in job.needs if other in unfinished]:

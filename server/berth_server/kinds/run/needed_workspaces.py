@@ -71,8 +71,11 @@ def _is_needed_by_job(workspace: Workspace, namespace: str, related: Lookup) -> 
     workflow = related(WORKFLOW_RUN, namespace, workspace.workflow)
     if workflow is None:
         return True  # in doubt
-    was_assigned = bool(workspace.first_run or related(USE, namespace, workspace.name))
-    state = progress(workflow.jobs.get(workspace.job), was_assigned=was_assigned)
+    job = workflow.jobs.get(workspace.job)
+    use = related(USE, namespace, workspace.name)
+    if job and use and job.awaited_run and job.awaited_run == use.deleted_step:
+        return False
+    state = progress(job, was_assigned=bool(workspace.first_run or use))
     if state is Progress.NOT_BEGUN:
         return bool(why_no_moves(namespace, related)) or not workspace.may_move
     return state is Progress.IN_PROGRESS

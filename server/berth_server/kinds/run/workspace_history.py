@@ -32,6 +32,8 @@ class Use(Frozen):
     run_created: int
     only_run_uid: str
     """The Run's UID, or "" once another Run was assigned too."""
+    deleted_step: str = ""
+    """The name of a step's Run that was deleted before it had succeeded."""
 
 
 class WorkspaceHistory(KindHistory):
@@ -44,7 +46,8 @@ class WorkspaceHistory(KindHistory):
             return
         record = state.related.get((RUN, USE, item.namespace, name))
         known: Use | None = None if record is None else record.value
-        use = _use_after(known, item)
+        is_recreated = known is not None and known.deleted_step == item.name
+        use = _use_after(replace(known, deleted_step="") if known and is_recreated else known, item)
         if use is None:
             state.remove_related((RUN, USE, item.namespace, name))
         elif use != known:
@@ -52,10 +55,14 @@ class WorkspaceHistory(KindHistory):
 
     @override
     def item_removed(self, state: ClusterState, item: Item) -> None:
-        """A Run can outlive its workspace, and its use was then recorded anew."""
         name = parsed(item).workspace_name
-        if name is not None and (RUN, PersistentWorkspace.kind, item.namespace, name) not in state.related:
-            state.remove_related((RUN, USE, item.namespace, name))
+        record = None if name is None else state.related.get((RUN, USE, item.namespace, name))
+        if record is None:
+            return
+        if (RUN, PersistentWorkspace.kind, item.namespace, record.name) not in state.related:
+            state.remove_related(record.key)  # the Run has outlived its workspace, and its use was recorded anew
+        elif item.job and not item.succeeded:
+            state.put_related(replace(record, value=replace(record.value, deleted_step=item.name)))
 
     @override
     def related_removed(self, state: ClusterState, key: RelatedKey) -> None:

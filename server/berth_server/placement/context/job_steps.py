@@ -77,7 +77,7 @@ class JobSteps:
             if job != old_jobs.get(key):
                 self._catch_up(after, key, job)
         if before is None or before.value.labels != after.value.labels:
-            self._pass_on_labels(after, _DEEPEST_CALL)
+            self._pass_on_labels(after)
 
     def _catch_up(self, workflow: Related, key: str, job: WorkflowJob) -> None:
         named = (self._state.item_uids.get((workflow.near.kind, workflow.namespace, name)) for name in job.runs)
@@ -89,12 +89,18 @@ class JobSteps:
 
     # --- the team and the priority ------------------------------------------------------------------------------------
 
-    def _pass_on_labels(self, workflow: Related, depth: int) -> None:
-        for key, job in workflow.value.jobs.items():
-            self._catch_up(workflow, key, job)
-            called = self._state.related.get((workflow.near.kind, WORKFLOW_RUN, workflow.namespace, job.calls))
-            if called is not None and depth:
-                self._pass_on_labels(called, depth - 1)
+    def _pass_on_labels(self, root: Related) -> None:
+        """Walk level by level, and only to what a caller owns. Any number of jobs can name the same WorkflowRun."""
+        callers = {root.name: root}
+        for _ in range(_DEEPEST_CALL):
+            callees = {}
+            for caller in callers.values():
+                for key, job in caller.value.jobs.items():
+                    self._catch_up(caller, key, job)
+                    called = self._state.related.get((root.near.kind, WORKFLOW_RUN, root.namespace, job.calls))
+                    if called is not None and called.value.caller_uid == caller.uid:
+                        callees[called.name] = called
+            callers = callees
 
     def _with_inheritance(self, run: Item) -> Item:
         """A step's own label counts first, then that of its WorkflowRun, and then those of the callers."""

@@ -49,3 +49,24 @@ async def test_whether_a_workspace_is_needed(stored, marker, want_needed):
     await berth.drive()
     is_avoided = berth.status("session")["assignedPod"] == "p2"
     assert [summary.pod_uses[0].has_lasting_work, bool(losses), is_avoided] == [want_needed] * 3
+
+
+@pytest.mark.parametrize(
+    ("awaited", "deleted", "is_recreated", "want_needed"),
+    [
+        pytest.param("s1", "s1", False, False, id="the unfinished step"),
+        pytest.param("s1", "s0", False, True, id="a finished step"),
+        pytest.param("s0", "s0", False, True, id="a finished step whose end the status has yet to show"),
+        pytest.param("s0", "s1", False, True, id="a step that the status has yet to show"),
+        pytest.param("s1", "s1", True, True, id="the step is created again"),
+    ],
+)
+async def test_a_job_needs_no_workspace_once_its_awaited_step_is_deleted(awaited, deleted, is_recreated, want_needed):
+    stored = JOBS, b.workflow_awaiting(awaited), ASSIGNED, b.step_of_job("s1", "s1")
+    berth = await Harness(b.runtime_pod("p1"), *stored, metrics=METRICS).start()
+    await berth.delete("Run", deleted)
+    if is_recreated:
+        berth.put(b.step_of_job("s1", "s1", uid="again"))
+    berth.pump()
+    (summary,) = (await berth.inspector.list_runtimes(ListQuery(kind="Run", include_pods=True))).rows
+    assert summary.pod_uses[0].has_lasting_work == want_needed
