@@ -62,6 +62,8 @@ class World:
         self.write_seconds = 0
         self.behind = set()
         """The kinds whose watches lack a change."""
+        self.listed = {}
+        """The Runs and the WorkflowRuns that the next list shows, by kind."""
         self.faults = []
         """What the next writes raise."""
         self.writes = 0
@@ -103,15 +105,19 @@ class World:
         run = msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun)
         self.view.apply(run, is_gone=is_gone)
 
+    def set_spec(self, spec, **status):
+        """Report the Run `a` with this spec."""
+        metadata = {"namespace": "data", "name": "a", "uid": "a"}
+        status = {"phase": "Running", "assignedPod": NAME, **status}
+        self.view.apply(msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun))
+
     def set_workflow(self, *, is_gone=False, **phases):
         """Report a WorkflowRun whose job has the steps s0 and s1."""
         self.view.apply(msgspec.convert(workflow_of_job(**phases), WorkflowRun), is_gone=is_gone)
 
     def set_step(self, step, phase, *, is_gone=False):
         """Report the Run of a step. It is on the Pod, unless it is Pending."""
-        run = step_of_job(step, step, namespace="data")
-        run["status"] = {"phase": phase, "assignedPod": "" if phase == "Pending" else NAME}
-        self.view.apply(msgspec.convert(run, GuardedRun), is_gone=is_gone)
+        self.view.apply(guarded_step(step, phase), is_gone=is_gone)
 
     async def post(self, body, path="/secret", headers=None):
         call = make_mocked_request("POST", path, headers, payload=Payload(body))
@@ -130,7 +136,8 @@ class World:
             await asyncio.sleep(5)
 
     async def list(self, kind):
-        yield Listing(kind, 1, [msgspec.convert(self.pod, GuardedPod)] if kind == "Pod" else [])
+        pods = [msgspec.convert(self.pod, GuardedPod)]
+        yield Listing(kind, 1, pods if kind == "Pod" else self.listed.get(kind, []))
 
     async def watch(self, _kind, _since):
         await self.watches_end.wait()
@@ -181,6 +188,12 @@ class Payload:
 
     def set_read_chunk_size(self, _size):
         pass
+
+
+def guarded_step(step, phase):
+    run = step_of_job(step, step, namespace="data")
+    run["status"] = {"phase": phase, "assignedPod": "" if phase == "Pending" else NAME}
+    return msgspec.convert(run, GuardedRun)
 
 
 def review(request):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -98,7 +98,7 @@ class CredentialKeeper:
         path = _SECRETS.path(self._namespace, self._settings.secret)
         secret = decode_json_response(await self._connection.request("GET", path))
         data = {key: b64decode(value or "") for key, value in secret.get("data", {}).items()}
-        if not are_usable(data, datetime.now(UTC)):
+        if not are_usable(data, hosts, datetime.now(UTC)):
             data = generate(hosts, datetime.now(UTC))
             await self._patch(path, secret, {"data": data})  # msgspec encodes bytes in base64
             self._log.info("generated a certificate and a token, because the Secret had no usable ones")
@@ -111,17 +111,28 @@ class CredentialKeeper:
         decode_json_response(answer)
 
 
-def are_usable(data: Mapping[str, bytes], now: datetime) -> bool:
-    """Whether the data of a Secret is whole, and its certificate lasts for another month."""
+def are_usable(data: Mapping[str, bytes], hosts: set[str], now: datetime) -> bool:
+    """Whether the data of a Secret is whole, and the API server will accept its certificate for another month."""
     try:
         certificate = x509.load_pem_x509_certificate(data["tls.crt"])
-        certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(data["ca.crt"]))
+        authority = x509.load_pem_x509_certificate(data["ca.crt"])
+        certificate.verify_directly_issued_by(authority)
         key = serialization.load_pem_private_key(data["tls.key"], password=None)
-    except (KeyError, ValueError, TypeError, InvalidSignature):
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        is_own_authority = authority == certificate
+        may_sign = is_own_authority or authority.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except (KeyError, ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.ExtensionNotFound):
         return False
+    is_valid = may_sign and _is_valid_for_servers(certificate, now) and _is_valid_for_servers(authority, now)
+    has_names = hosts <= set(names.get_values_for_type(x509.DNSName))
     has_token = bool(re.fullmatch(rb"[a-z0-9]{32,253}", data.get("token", b"")))
-    is_lasting = now + timedelta(days=30) < certificate.not_valid_after_utc
-    return has_token and is_lasting and key.public_key() == certificate.public_key()
+    return is_valid and has_names and has_token and key.public_key() == certificate.public_key()
+
+
+def _is_valid_for_servers(certificate: x509.Certificate, now: datetime) -> bool:
+    usages = (each.value for each in certificate.extensions if isinstance(each.value, x509.ExtendedKeyUsage))
+    may_serve = all(x509.OID_SERVER_AUTH in usage for usage in usages)
+    return may_serve and certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc - timedelta(days=30)
 
 
 def generate(hosts: set[str], now: datetime) -> dict[str, bytes]:
@@ -129,7 +140,7 @@ def generate(hosts: set[str], now: datetime) -> dict[str, bytes]:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name.from_rfc4514_string("CN=berth-guard")
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
-    builder = builder.not_valid_before(now - timedelta(days=1))  # the API server's clock may be behind
+    builder = builder.not_valid_before(datetime.fromtimestamp(0, UTC))  # this Node's clock may be ahead
     builder = builder.not_valid_after(now + timedelta(days=3650))
     builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, sorted(hosts))), critical=False)
     pem = serialization.Encoding.PEM

@@ -18,6 +18,8 @@ _EVICTION_SECONDS: Final = 600
 """Somebody waits for an eviction. EKS fails the upgrade of a node group after 15 minutes."""
 _DELETION_SECONDS: Final = 3600
 """Nobody waits for a released Pod, but it keeps its quota, and each rollout may add more of them."""
+_LONGEST_RUN_SECONDS: Final = 86400
+"""A Run with a longer timeout than that hour extends it, up to this."""
 _UNMARKED_WAIT: Final = 120 * SECOND
 """A Pod without a mark goes on getting Runs, and its ReplicaSet goes on asking. So this only bridges an outage."""
 _EVICTION_ABANDONED_AFTER: Final = 90 * SECOND
@@ -52,7 +54,7 @@ class Marking:
         self._view = view
         self._clock = clock
         self._eviction_timeout = round((timeout or _EVICTION_SECONDS) * SECOND)
-        self._deletion_timeout = round((timeout or _DELETION_SECONDS) * SECOND)
+        self._timeout = timeout
         self._under_way: dict[Removal, asyncio.Task[tuple[GuardedPod, Mark] | None]] = {}
         self._turns = asyncio.Semaphore(_MARKS_AT_ONCE)
         self._releasing: set[tuple[str, str]] = set()
@@ -121,7 +123,7 @@ class Marking:
         # Mark even a Pod that looks empty: the scheduler may be about to give it a Run.
         now = self._clock.wall()
         stored = mark_of(pod)
-        mark = self._mark_for_eviction(stored, now) if removal.is_eviction else self._mark_for_deletion(stored, now)
+        mark = self._mark_for_eviction(stored, now) if removal.is_eviction else self._mark_for_deletion(pod, now)
         if mark.is_released and not stored.is_released:
             await self._check_surplus(pod)
             self._releasing.add(pod.key)
@@ -153,9 +155,14 @@ class Marking:
         is_renewal_due = until - mark.evicting_until >= _RENEW_AFTER
         return replace(mark, evicting_until=until) if is_renewal_due else mark
 
-    def _mark_for_deletion(self, stored: Mark, now: int) -> Mark:
+    def _mark_for_deletion(self, pod: GuardedPod, now: int) -> Mark:
         """Release the Pod. A ReplicaSet would repeat its request at each heartbeat, and so slow down all others."""
-        return stored if stored.is_released else Mark(deadline=now + self._deletion_timeout, is_released=True)
+        stored = mark_of(pod)
+        if stored.is_released:
+            return stored
+        longest = max((work.timeout for work in self._view.work_on(pod, is_rollout=True)), default=0)
+        seconds = self._timeout or max(_DELETION_SECONDS, min(longest, _LONGEST_RUN_SECONDS))
+        return Mark(deadline=now + round(seconds * SECOND), is_released=True)
 
     async def _check_surplus(self, pod: GuardedPod) -> None:
         """Raise MustStayError unless the ReplicaSet has enough Pods without this one.

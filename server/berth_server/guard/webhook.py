@@ -17,8 +17,6 @@ from berth_server.guard.admission import ANSWER_SECONDS, Admission
 from berth_server.guard.marking import Removal
 from berth_server.kinds.run.objects import WorkspaceStatus
 
-PROBE_ANSWER: Final = "the guard has received the probe"
-"""The refusal of the dry run by which `doctor` finds out whether the API server reaches a replica."""
 MAX_REVIEW_BYTES: Final = 4 * 2**20
 """A review has up to two objects, and etcd stores at most 1.5 MiB for each."""
 _REPLICA_SETS: Final = "system:serviceaccount:kube-system:replicaset-controller"
@@ -103,7 +101,7 @@ class Webhook:
         """Return why the request is refused, or "". The chart selects the same requests, to spare the others a call."""
         target = request.operation, request.resource.resource, request.sub_resource
         if request.is_dry_run:
-            return PROBE_ANSWER if target == ("CREATE", "leases", "") and self._is_ready() else ""
+            return self._admission.review_probe() if target == ("CREATE", "leases", "") and self._is_ready() else ""
         if target in (("CREATE", "clusterroles", ""), ("CREATE", "configmaps", "")):
             return await self._admission.review_own_removal()  # the chart's hook, before Helm removes the guard
 

@@ -27,7 +27,7 @@ DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 _SUPPORTED_WORKSPACE_TYPE: Final = {"kind": "PersistentWorkspace", "apiGroup": "kruntimes.io/v1alpha1"}
 _MODES: Final = ("session", "function", "task")
-_REASONS_OF_LOST_POD: Final = ("PodGone", "PodTerminating")
+REASONS_OF_LOST_POD: Final = ("PodGone", "PodTerminating")
 """The reaper of kruntimes gives either, depending on when it looks at a deleted Runtime Pod."""
 
 T = TypeVar("T")
@@ -193,7 +193,7 @@ def _retries_lost_pod(retry_policy: dict[str, object]) -> bool:
     reasons = retry_policy.get("retryableReasons")
     if not reasons or not isinstance(reasons, list):
         return True  # without a list, every reason is retried
-    return all(reason in reasons for reason in _REASONS_OF_LOST_POD)
+    return all(reason in reasons for reason in REASONS_OF_LOST_POD)
 
 
 def _parse_retry_backoff(retry_policy: dict[str, object], faults: Faults) -> float:
