@@ -273,9 +273,8 @@ async def test_no_task_session_or_workflow_fails_or_hangs(stage, disrupt):
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("first_commit", ["2be7dc8d"], ids=["0.12.0"])
+@pytest.mark.parametrize("first_commit", ["4f93a3443"], ids=["0.13.0"])
 async def test_an_upgrade_and_a_rollback_during_a_drain_fail_no_job(stage, tmp_path):
-    """Helm changes the roles at once, so the replicas that still run lose the right to list one kind."""
     kruntimes = stage.pool.kruntimes
     kruntimes.workflows.gap = 3  # a Pod looks idle for most of a job
     changes = [

@@ -2,11 +2,16 @@
 
 import asyncio
 import base64
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
 
 import pytest
 
 from berth_server.api.ports import KubeError, ThrottledError
+from berth_server.app.doctor import examine
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.guard.credentials import generate
 from berth_server.kube.client.connection import MERGE_PATCH
 from testkit import release
 from testkit.chart.installed import NAMESPACE, account_token
@@ -50,10 +55,13 @@ class Stage:
                 while await self.api.send("POST", leases, probe):
                     await asyncio.sleep(0.05)
 
-    async def evict_in_vain(self):
+    async def evict(self):
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": POD}}
+        await self.api.send("POST", path_of("Pod", "default", POD) + "/eviction", eviction)
+
+    async def evict_in_vain(self):
         with pytest.raises(ThrottledError, match="still has 1 Run"):
-            await self.api.send("POST", path_of("Pod", "default", POD) + "/eviction", eviction)
+            await self.evict()
 
     async def drain_during(self, script):
         running = asyncio.create_task(self.terminal.output(script))
@@ -100,15 +108,64 @@ async def test_a_busy_pod_is_protected_throughout_repeated_syncs(stage, deploy):
     assert sum(replica.log.read_text().count("generated a certificate") for replica in stage.replicas) == 1
 
 
-async def test_helm_hands_the_credentials_of_0_12_0_over_and_back(stage, tmp_path):
-    release.export(tmp_path / "old", "charts/berth")
-    await stage.terminal.output(UPGRADE.replace(str(CHART), "old/charts/berth"))
-    before = stage.credentials()
-    await stage.terminal.output(UPGRADE)
-    assert stage.credentials() == before
+async def come_from_0_12_0(stage, folder):
+    """Install the release in whose chart Helm generated the credentials, and the one after it."""
+    for commit in ("2be7dc8d", "4f93a3443"):
+        release.export(folder / commit, "charts/berth", commit=commit)
+        await stage.terminal.output(UPGRADE.replace(str(CHART), f"{commit}/charts/berth"))
     await stage.start_guard()
-    await stage.drain_during(f"{UPGRADE}; {UPGRADE}; helm rollback berth 1 -n {NAMESPACE}")
+
+
+async def test_helm_keeps_the_credentials_that_it_has_generated(stage, tmp_path):
+    await come_from_0_12_0(stage, tmp_path)
+    before = stage.credentials()
+    await stage.drain_during(f"{UPGRADE}; {UPGRADE}; helm rollback berth 2 -n {NAMESPACE}")
     assert stage.credentials() == before
+    assert not any("generated a certificate" in replica.log.read_text() for replica in stage.replicas)
+
+
+async def test_helm_can_upgrade_after_new_credentials_and_a_rollback(stage, tmp_path):
+    await come_from_0_12_0(stage, tmp_path)
+    before = stage.credentials()
+    await stage.terminal.output(f"kubectl delete --raw {SECRET}; {UPGRADE}")
+    await eventually(stage.api, WEBHOOKS, lambda _: stage.credentials() not in (before, {(None, None)}))
+    await stage.terminal.run(f"helm rollback berth 1 -n {NAMESPACE}")  # Helm 4 stops halfway, at a conflict
+    await stage.terminal.output(UPGRADE)
+    await stage.until_guarded()
+    await stage.evict_in_vain()
+
+
+async def test_a_certificate_for_other_names_is_replaced(stage):
+    await stage.terminal.output(UPGRADE)
+    data = generate({f"{NAME}-{number}.elsewhere.svc" for number in (0, 1)}, datetime.now(UTC))
+    encoded = {key: base64.b64encode(value).decode() for key, value in data.items()}
+    await stage.api.send("PATCH", SECRET, {"data": encoded}, content_type=MERGE_PATCH)
+    await stage.start_guard()
+    await stage.evict_in_vain()
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["from the start", "later"])
+async def test_without_the_right_on_workflow_runs_it_protects_tasks_and_says_so(stage, is_running):
+    await stage.terminal.output(UPGRADE)
+    if is_running:
+        await stage.start_guard()
+    role = f"/apis/rbac.authorization.k8s.io/v1/clusterroles/{NAME}"
+    await stage.api.send("PATCH", role, put("/rules/3/resources", ["runs"]), content_type=JSON_PATCH)
+    if not is_running:
+        await stage.start_guard()
+
+    lack = "cannot list workflowruns.kruntimes.io, so the guard lets a Pod go between two steps"
+    await eventually(stage.api, role, lambda _: all(lack in each.log.read_text() for each in stage.replicas))
+    findings = examine(Settings(kubeconfig=str(stage.cluster.kubeconfig())), Config())
+    warnings = [each.says async for each in findings if (each.check, each.state.value) == ("guard", "warning")]
+    assert "may not list workflowruns" in warnings[0]
+    await stage.evict_in_vain()
+
+    await stage.api.patch("Run", "default", "a", {"status": {"phase": "Succeeded"}})
+    while True:
+        with suppress(ThrottledError):
+            await stage.evict()
+            break
 
 
 async def test_lost_credentials_are_replaced(stage):

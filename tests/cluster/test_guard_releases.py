@@ -9,6 +9,7 @@ from testkit import release
 from testkit.chart.installed import NAMESPACE, server_kubeconfig
 from testkit.chart.rendering import CHART, RefusedError
 from testkit.cluster.admission import CONFIGURATIONS
+from testkit.cluster.processes import CRDS, install
 from testkit.cluster.terminal import Terminal
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -23,7 +24,7 @@ def webhooks_of(cluster):
 @pytest.mark.parametrize("values", [[], [README]], ids=["plain", "the values of the README"])
 def test_the_last_release_upgrades_and_rolls_back(new_cluster, chart, tmp_path, values):
     cluster = new_cluster()
-    release.export(tmp_path, "charts/berth", README)
+    release.export(tmp_path, "charts/berth", README, commit="4f93a3443")
     where = ["--namespace", "kruntimes-system", "--kubeconfig", str(cluster.kubeconfig())]
     old_values = [f"--values={tmp_path / file}" for file in values]
     chart.run(["install", "berth", str(tmp_path / "charts/berth"), "--create-namespace", *old_values, *where])
@@ -78,15 +79,34 @@ def test_an_uninstall_needs_no_namespace(new_cluster, chart):
     assert "berth" not in str(cluster.call("GET", f"{RBAC}/clusterroles"))
 
 
+def test_a_release_has_the_same_guard_before_and_after_kruntimes(bare_cluster, chart, tmp_path):
+    """0.13.0 had none before. So a rollback that changed no value could remove the guard, and its released Pods."""
+    release.export(tmp_path, "charts/berth", commit="4f93a3443")
+    where = ["--kubeconfig", str(bare_cluster.kubeconfig())]
+    chart.run(["install", "berth", str(tmp_path / "charts/berth"), *where])
+    upgrade = ["upgrade", "berth", str(CHART), "--reset-then-reuse-values", *where]
+    chart.run(upgrade)
+    (before,) = bare_cluster.call("GET", CONFIGURATIONS)["items"]
+
+    for crd in CRDS.glob("*.yaml"):
+        install(bare_cluster, crd)
+    assert "scheduler.replicas=0" in chart.run(upgrade)
+    chart.run(["rollback", "berth", *where])
+    assert bare_cluster.call("GET", CONFIGURATIONS)["items"] == [before]
+
+    chart.run(["rollback", "berth", "1", *where])
+    assert not webhooks_of(bare_cluster)
+
+
 @pytest.mark.parametrize(
     ("values", "want_state"),
     [
-        pytest.param({}, "warning", id="auto"),
+        pytest.param({}, "failed", id="a guard without Pods"),
         pytest.param({"guard": {"enabled": False}}, "ok", id="turned off"),
         pytest.param({"rbac": {"create": False}}, "ok", id="auto would not install it"),
     ],
 )
-async def test_doctor_warns_if_kruntimes_came_too_late_for_the_guard(new_cluster, chart, tmp_path, values, want_state):
+async def test_doctor_finds_the_guard_of_rendered_manifests(new_cluster, chart, tmp_path, values, want_state):
     cluster = new_cluster()
     (tmp_path / "all.yaml").write_text(chart.render(values, "default", operator=False).text)
     await Terminal(cluster, tmp_path).output(f"kubectl apply -f {tmp_path}/all.yaml")

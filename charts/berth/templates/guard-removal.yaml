@@ -4,8 +4,7 @@
 {{- if and (not $isNeeded) .Release.IsUpgrade -}}
 {{- /* The Secret shows that this upgrade turns the guard off. Helm reads Secrets anyway. */ -}}
 {{- $when = "pre-upgrade" -}}
-{{- $secret := lookup "v1" "Secret" (include "berth.namespace" .) (include "berth.guardSecretName" .) -}}
-{{- $isNeeded = or $secret (include "berth.guardInheritance" . | fromJson) -}}
+{{- $isNeeded = lookup "v1" "Secret" (include "berth.namespace" .) (include "berth.guardSecretName" .) -}}
 {{- end -}}
 {{- /* Only Helm itself gets a list here, as in lease.yaml. Argo CD would run the hook, and could hang on it. */ -}}
 {{- if and $isNeeded (lookup "v1" "Secret" (include "berth.namespace" .) "") -}}
