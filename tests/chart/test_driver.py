@@ -26,7 +26,7 @@ def test_the_driver_has_its_rights_and_gets_no_calls(chart):
 def test_drivers_and_standbys_pass_the_network_policy(chart):
     callers = [{"podSelector": {"matchLabels": {"team": "a"}}}]
     rendered = chart.render(REMOTE | {"networkPolicy": {"enabled": True, "callers": callers, "egress": []}})
-    policy = rendered["NetworkPolicy"]["spec"]
+    policy = rendered.named("NetworkPolicy", "berth")["spec"]
     for deployment in rendered.all("Deployment"):
         assert any(selects(peer["podSelector"]["matchLabels"], deployment) for peer in policy["ingress"][0]["from"])
     assert policy["egress"] == [{"ports": [{"port": 50051}], "to": [{"podSelector": policy["podSelector"]}]}]

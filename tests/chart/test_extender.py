@@ -13,8 +13,9 @@ def test_kube_scheduler_reaches_the_extender_with_the_certificate_of_the_cluster
     settings, config = understood(rendered, tmp_path)
     assert url_of(settings, settings.extender_listen) == "https://10.0.0.7:9000"
     assert {"name": "extender", "containerPort": 9000} in rendered.container["ports"]
-    assert {"name": "extender", "port": 9000, "targetPort": "extender"} in rendered.all("Service")[0]["spec"]["ports"]
-    assert {"ports": [{"port": "extender"}]} in rendered["NetworkPolicy"]["spec"]["ingress"]
+    service = rendered.named("Service", "berth")
+    assert {"name": "extender", "port": 9000, "targetPort": "extender"} in service["spec"]["ports"]
+    assert {"ports": [{"port": "extender"}]} in rendered.named("NetworkPolicy", "berth")["spec"]["ingress"]
     (mount,) = (each for each in rendered.container["volumeMounts"] if each["name"] == "extender-ca")
     assert (str(settings.extender_tls.client_ca), settings.tls.client_ca) == (f"{mount['mountPath']}/ca.crt", None)
     (binding,) = (each for each in rendered.all("ClusterRoleBinding") if each["metadata"]["name"] == "berth-extender")

@@ -30,8 +30,11 @@ ALL: Final[Json] = {
 }
 ASKERS: Final[Json] = {"askers": [{"namespace": "a", "name": "python"}, {"namespace": "b", "name": "bash"}]}
 POLICY: Final = {"ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"}
+GUARD: Final = {"StatefulSet", "ValidatingWebhookConfiguration"}
+NO_GUARD: Final[Json] = {"guard": {"enabled": False}}
 USUAL: Final = {
     *POLICY,
+    *GUARD,
     "ServiceAccount",
     "Secret",
     "ConfigMap",
@@ -52,26 +55,31 @@ USUAL: Final = {
     [
         pytest.param({}, set(), set(), id="defaults"),
         pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy", "Job"}, set(), id="everything"),
-        pytest.param({"role": "reader"}, set(), {"FlowSchema", *POLICY}, id="readers write nothing"),
+        pytest.param({"role": "reader"}, set(), {"FlowSchema", *POLICY, *GUARD}, id="readers write nothing"),
         pytest.param({"leaderElection": {"flowSchema": False}}, set(), {"FlowSchema"}, id="no FlowSchema"),
-        pytest.param({"replicaCount": 1}, set(), {"PodDisruptionBudget"}, id="one replica"),
+        pytest.param({"replicaCount": 1} | NO_GUARD, set(), {"PodDisruptionBudget", *GUARD}, id="one replica"),
         pytest.param(
             {"rbac": {"create": False}, "serviceAccount": {"create": False, "name": "theirs"}},
             set(),
-            {"ServiceAccount", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "FlowSchema"},
+            {"ServiceAccount", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "FlowSchema", *GUARD},
             id="rights of their own",
         ),
-        pytest.param({"tls": {"mode": "secret", "secretName": "ours"}}, set(), {"Secret"}, id="a Secret that is there"),
         pytest.param(
-            {"tls": {"mode": "certManager", "certManager": {"issuerRef": {"name": "ca"}}}},
+            {"tls": {"mode": "secret", "secretName": "ours"}} | NO_GUARD,
+            set(),
+            {"Secret", *GUARD},
+            id="a Secret that is there",
+        ),
+        pytest.param(
+            {"tls": {"mode": "certManager", "certManager": {"issuerRef": {"name": "ca"}}}} | NO_GUARD,
             {"Certificate"},
-            {"Secret"},
+            {"Secret", *GUARD},
             id="cert-manager",
         ),
         pytest.param(
-            {"tls": {"mode": "disabled"}, "metrics": {"enabled": False}},
+            {"tls": {"mode": "disabled"}, "metrics": {"enabled": False}} | NO_GUARD,
             set(),
-            {"Secret", "Service", "Pod"},
+            {"Secret", "Service", "Pod", *GUARD},
             id="loopback alone",
         ),
     ],
@@ -86,7 +94,7 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
             continue
         assert each["metadata"]["labels"]["helm.sh/chart"] == f"berth-{version('berth-scheduler')}"
         assert ("namespace" in each["metadata"]) == (
-            not each["kind"].startswith(("ClusterRole", "FlowSchema", *POLICY))
+            not each["kind"].startswith(("ClusterRole", "FlowSchema", "ValidatingWebhook", *POLICY))
         )
 
 
@@ -114,7 +122,7 @@ def test_the_namespace_can_be_overridden(chart: Chart) -> None:
 
 def test_askers_get_the_servers_ca_and_may_only_view_their_own_namespace(chart: Chart) -> None:
     rendered = chart.render(ASKERS)
-    ca = base64.b64decode(rendered["Secret"]["data"]["ca.crt"]).decode()
+    ca = base64.b64decode(rendered.named("Secret", "berth-tls")["data"]["ca.crt"]).decode()
     assert rendered.named("ConfigMap", "berth-connection")["data"]["ca.crt"] == ca
     granted = {
         (binding["metadata"]["namespace"], subject["name"], binding["roleRef"]["name"])
@@ -142,7 +150,7 @@ def test_the_test_pod_runs_where_the_server_does(chart: Chart) -> None:
     shared = {"imagePullSecrets": [{"name": "a"}], "nodeSelector": {"b": "c"}, "tolerations": [{"key": "d"}]}
     caller = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
     rendered = chart.render({**shared, "networkPolicy": {"enabled": True, "callers": [caller]}})
-    pod, policy = rendered["Pod"], rendered["NetworkPolicy"]["spec"]
+    pod, policy = rendered["Pod"], rendered.named("NetworkPolicy", "berth")["spec"]
     assert {key: pod["spec"][key] for key in shared} == shared
     given, own, _replicas = policy["ingress"][0]["from"]
     assert given == caller
@@ -153,7 +161,7 @@ def test_the_test_pod_runs_where_the_server_does(chart: Chart) -> None:
 
 def test_the_headless_service_has_the_port_of_the_pods(chart: Chart) -> None:
     """A headless Service does not map ports."""
-    services = chart.render({"service": {"port": 443}}).all("Service")
+    services = chart.render({"service": {"port": 443}} | NO_GUARD).all("Service")
     ports = {each["metadata"]["name"]: each["spec"]["ports"][0]["port"] for each in services}
     assert ports == {"berth": 443, "berth-replicas": 50051, "berth-metrics": 9464}
 
@@ -165,9 +173,12 @@ def test_a_rollout_deletes_the_next_replica_only_after_the_last_has_stopped(char
 
 
 def test_the_container_is_restricted(chart: Chart) -> None:
-    """Both Pods meet the `restricted` Pod Security Standard and have a read-only root file system."""
+    """All Pods meet the `restricted` Pod Security Standard and have a read-only root file system."""
     rendered = chart.render()
-    pods = [rendered["Deployment"]["spec"]["template"]["spec"], rendered["Pod"]["spec"]]
+    pods = [
+        *(rendered[kind]["spec"]["template"]["spec"] for kind in ("Deployment", "StatefulSet")),
+        rendered["Pod"]["spec"],
+    ]
     for spec in pods:
         (container,) = spec["containers"]
         assert spec["securityContext"]["runAsNonRoot"]
@@ -192,7 +203,7 @@ def test_probes_ask_the_port_of_health(chart: Chart) -> None:
 
 def test_the_generated_certificate_is_for_the_service(chart: Chart) -> None:
     """The certificate has the Services' DNS names, matches its key, and is signed by the CA in the Secret."""
-    secret = chart.render({"tls": {"extraNames": ["berth.example.com"]}})["Secret"]
+    secret = chart.render({"tls": {"extraNames": ["berth.example.com"]}}).named("Secret", "berth-tls")
     data = {name: base64.b64decode(value) for name, value in secret["data"].items()}
     certificate, authority = (x509.load_pem_x509_certificate(data[name]) for name in ("tls.crt", "ca.crt"))
     certificate.verify_directly_issued_by(authority)
@@ -231,13 +242,14 @@ def test_replicas_are_spread_and_replaced_one_by_one(chart: Chart) -> None:
     (spread,) = spec["template"]["spec"]["topologySpreadConstraints"]
     assert spread["labelSelector"] == {"matchLabels": labels}
     assert spec["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
-    assert rendered["PodDisruptionBudget"]["spec"] == {"minAvailable": 1, "selector": {"matchLabels": labels}}
+    budget = rendered.named("PodDisruptionBudget", "berth")
+    assert budget["spec"] == {"minAvailable": 1, "selector": {"matchLabels": labels}}
     assert spec["selector"]["matchLabels"] == labels
 
 
 def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
     """The ServiceMonitor uses TLS with the Service's DNS name, and sends the token."""
-    (endpoint,) = chart.render(ALL)["ServiceMonitor"]["spec"]["endpoints"]
+    (endpoint,) = chart.render(ALL).named("ServiceMonitor", "berth")["spec"]["endpoints"]
     assert endpoint["scheme"] == "https"
     assert endpoint["tlsConfig"]["serverName"] == "berth.placing.svc"
     assert endpoint["authorization"] == {"credentials": {"name": "scrapers", "key": "token"}}

@@ -97,7 +97,7 @@ def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release
     add_pod(cluster, "large", "default-scheduler", "64")
     add_pod(cluster, "ours", "berth", "1")
 
-    for name, data in rendered["Secret"]["data"].items():
+    for name, data in rendered.named("Secret", "berth-tls")["data"].items():
         (tmp_path / name).write_bytes(base64.b64decode(data))
     (tmp_path / "berth.yaml").write_text(rendered.config.replace("/etc/berth/tls", str(tmp_path)))
     (tmp_path / "token").write_text(account_token(cluster, rendered["Pod"]["spec"]["serviceAccountName"], "berth"))

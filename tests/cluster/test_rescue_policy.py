@@ -162,7 +162,7 @@ def test_an_installer_without_rights_on_policies_is_told_what_to_set(cluster, ch
     ],
 )
 def test_the_api_server_defaults_no_field(cluster, chart, kind, plural):
-    rendered = chart.render(VALUES)[kind]
+    rendered = chart.render(VALUES).named(kind, "berth-rescue")
     stored = cluster.call("GET", f"/apis/{rendered['apiVersion']}/{plural}/{rendered['metadata']['name']}")
     assert stored["spec"] == rendered["spec"]
 

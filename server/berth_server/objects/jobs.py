@@ -50,10 +50,6 @@ class WorkflowJob:
         """Return how many steps come before this one, or -1 if the job has no such step."""
         return self.steps.index(step) if step in self.steps else -1
 
-    def awaits_run_after(self, name: str) -> bool:
-        """Whether the status awaits a later Run than the one with this name, which may be "" for none."""
-        return bool(self.awaited_run) and name in ("", *self.runs[:-1])
-
 
 @read_only
 class Workflow:
@@ -91,10 +87,17 @@ def workflow_key(run: Item) -> RelatedKey:
 
 
 def sharing_jobs(before: Related, after: Related) -> Related:
-    """Reuse the unchanged jobs of a WorkflowRun's last version. The journal keeps a version for each step."""
+    """Reuse the unchanged parts of a WorkflowRun's last version. The journal keeps a version for each step."""
     old = before.value.jobs
-    jobs = {key: old[key] if old.get(key) == job else job for key, job in after.value.jobs.items()}
+    jobs = {key: _sharing_names(old.get(key, job), job) for key, job in after.value.jobs.items()}
     return replace(after, value=replace(after.value, jobs=jobs))
+
+
+def _sharing_names(old: WorkflowJob, new: WorkflowJob) -> WorkflowJob:
+    if old == new:
+        return old
+    known = {name: name for name in (*new.steps, *new.runs, *old.steps, *old.runs)}  # the last equal string wins
+    return replace(new, steps=tuple(known[name] for name in new.steps), runs=tuple(known[name] for name in new.runs))
 
 
 def job_in(workflow: Related | None, key: str) -> WorkflowJob | None:

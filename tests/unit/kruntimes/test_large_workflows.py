@@ -73,6 +73,7 @@ async def test_the_journal_and_a_dump_have_each_version_of_a_job_once(tmp_path):
 
     versions = [entry[-1].value for entry in berth.service.state.journal if entry[-1]]
     assert (len(versions), len({id(each) for version in versions for each in version.jobs.values()})) == (30, 59)
+    assert len({id(name) for version in versions for each in version.jobs.values() for name in each.steps}) <= 30 * 20
     dump = (await dump_of(berth, tmp_path)).read_text()
     assert dump.count('"WorkflowJob"') == len(json.loads(dump)["shared"]) == 60
 

@@ -106,7 +106,7 @@ class WorkflowJobs:
                 continue
             if key in latest and is_waiting(latest[key]):
                 yield _NEEDS_SLOT, name
-            elif job.awaits_run_after(latest[key].name if key in latest else ""):
+            elif job.awaited_run and (key not in latest or latest[key].name in job.runs[:-1]):
                 yield _LACKS_RUN, f"{name} (Run {job.awaited_run} is gone, and kruntimes does not replace it)"
             elif stages[key] is Progress.IN_PROGRESS:
                 yield _IN_PROGRESS, name
