@@ -19,10 +19,11 @@ from benchmarks.support.worlds import STAMP, Json
 from berth import embedded
 from berth_server.api.ports import WatchEvent
 from berth_server.kinds.run.objects import Run
+from testkit.chart.installed import PATIENT_LEASE
 from testkit.cli import Terminal
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import MISSING, find
-from testkit.cluster.kruntimes import add_pod, beating, run_manifest
+from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.observer import changes
 from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.usage import usage_of
@@ -53,11 +54,15 @@ async def _measure(cluster: Cluster) -> bool:
     dump = cluster.folder / "dump.json"
     async with admin(cluster) as api:
         pods = [await add_pod(api, _NAMESPACE, f"p{number}", {"runs": JOBS}) for number in range(_PODS)]
-        with schedulers.berth(cluster, {"kinds": {}, "groups": {}}, listen=address) as (pid,):
-            async with beating(api, pods), aclosing(changes(cluster, "Run", cluster.revision())) as events:
+        since = cluster.revision()
+        # Any burst opens a connection for each bind, which costs megabytes once. That is no cost of the Workflow.
+        burst = [f"task-{number}" for number in range(JOBS)]
+        await in_parallel(api.create(run_manifest(_NAMESPACE, name)) for name in burst)
+        with schedulers.berth(cluster, {"kinds": {}, "groups": {}}, *PATIENT_LEASE, listen=address) as (pid,):
+            async with beating(api, pods), aclosing(changes(cluster, "Run", since)) as events:
                 player = _Player(cluster, events)
-                await api.create(run_manifest(_NAMESPACE, "warm-up"))
-                await player.pod_of("warm-up")
+                for name in burst:
+                    await player.pod_of(name)
                 before = usage_of(pid).peak_mib
                 await player.play()
                 after = usage_of(pid).peak_mib
