@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from berth.durations import parse_duration
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
-from berth_server.kinds.run.objects import RUNS, TOPOLOGY_KEY, RunSpec
+from berth_server.kinds.run.objects import REASONS_OF_LOST_POD, RUNS, TOPOLOGY_KEY, RunSpec
 from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
 from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.item import Item
@@ -27,8 +27,6 @@ DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 _SUPPORTED_WORKSPACE_TYPE: Final = {"kind": "PersistentWorkspace", "apiGroup": "kruntimes.io/v1alpha1"}
 _MODES: Final = ("session", "function", "task")
-REASONS_OF_LOST_POD: Final = ("PodGone", "PodTerminating")
-"""The reaper of kruntimes gives either, depending on when it looks at a deleted Runtime Pod."""
 
 T = TypeVar("T")
 WeightedSelector = tuple[int, Selector]
