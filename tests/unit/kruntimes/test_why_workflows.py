@@ -118,6 +118,31 @@ async def test_a_job_is_not_stuck_if_its_next_run_is_ahead_of_the_status():
     assert answer.workflow.summary == "1 job in progress"
 
 
+@pytest.mark.parametrize(
+    ("exists", "catches_up", "want"),
+    [
+        pytest.param(True, True, "1 job in progress", id="the watch of Runs lags"),
+        pytest.param(False, True, "1 job stuck", id="the Run is gone"),
+        pytest.param(True, False, "1 job in progress", id="the API server is away"),
+    ],
+)
+async def test_a_job_is_stuck_only_if_the_api_server_confirms_it(exists, catches_up, want):
+    harness = await Harness(runtime_pod(), workflow_awaiting("s1")).start()
+    if exists:
+        harness.put(step_of_job("s1", "s1", on=runtime_pod()))
+
+    async def catch_up(_kind, since, _namespace):
+        harness.pump()
+        return since
+
+    harness.store.seconds_old = 1
+    await harness.clock.run_for(1)
+    if catches_up:
+        harness.store.version_to_reach = catch_up
+    answer = await harness.inspector.explain_pending(ExplainPendingRequest("ns", workload="workflowrun/ci"))
+    assert answer.workflow.summary == want
+
+
 async def test_first_and_later_steps_have_two_causes_which_are_each_given_once():
     async with virtual_cluster(pods=2, slots=1) as cluster:
         await create(cluster, workflow_run("ci", **{name: job(3, 3) for name in "abcde"}))

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, WorkloadState
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.jobs import WORKFLOW_RUN, Progress, WorkflowJob, job_name, progress
@@ -15,6 +16,7 @@ from berth_server.objects.plural import counted, joined
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.truncation import truncate_middle
+from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
 
 _IN_PROGRESS: Final = "in progress"
@@ -61,6 +63,16 @@ class WorkflowJobs:
         jobs = {} if title in self.titles else workflow.value.jobs
         self.titles.add(title)
         return [(key, job, prefix + job_name(key)) for key, job in reversed(jobs.items())]
+
+    async def confirm_missing_runs(self, reader: Reader) -> None:
+        """Call this before selecting the Runs. One that a status names may be missing only because its watch lags."""
+        namespace = self._request.namespace
+        awaited = (job.awaited_run for job in self._jobs.values() if job.awaited_run)
+        try:
+            if any(("Run", namespace, name) not in self._state.item_uids for name in awaited):
+                await reader.wait_for_members(namespace, self._request.read)
+        except PlacementError:  # in doubt, no job is called stuck
+            self._jobs = {key: replace(job, awaited_run="") for key, job in self._jobs.items()}
 
     def names_of(self, runs: Sequence[Item]) -> list[str]:
         """Return a text such as `build (step compile)` for each step."""
