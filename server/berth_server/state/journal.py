@@ -21,6 +21,7 @@ MAX_LARGE_BYTES: Final = 8 * 2**20
 """The most that large entries keep alive together. An object may have a megabyte, and change every second."""
 _LARGE_BYTES: Final = 2048
 _BYTES_PER_LABEL: Final = 150
+_PLAIN: Final = frozenset({str, bytes, int, bool, float})
 
 
 class Table(Enum):
@@ -96,10 +97,12 @@ def _own_bytes(value: Any, successor: Any = None) -> int:
     """Estimate the memory of a value, without the parts that it shares with its successor."""
     if value is successor:
         return 0
+    if type(value) in _PLAIN:
+        return getsizeof(value)
     if type(value) is Item:
         # Most entries are items, which cannot afford the walk below. Their versions share the spec.
-        annotations = _own_bytes(value.annotations)
-        return len(value.message) + len(value.conditions) + len(value.labels) * _BYTES_PER_LABEL + annotations
+        labels = 0 if successor and successor.labels is value.labels else len(value.labels) * _BYTES_PER_LABEL
+        return len(value.message) + len(value.conditions) + labels + _own_bytes(value.annotations)
 
     if isinstance(value, tuple | list | frozenset):
         parts = [_own_bytes(part) for part in value]

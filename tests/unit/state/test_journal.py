@@ -65,6 +65,17 @@ async def test_the_old_versions_of_a_large_object_take_bounded_memory(monkeypatc
     assert with_log - without_log < 2 * LIMIT
 
 
+@pytest.mark.parametrize(("kind", "build"), [("Pod", pod_json), ("Run", run)])
+async def test_labels_that_do_not_change_cost_no_history(monkeypatch, kind, build):
+    monkeypatch.setattr(journal, "MAX_LARGE_BYTES", LIMIT)
+    berth = await stage(build("a", labels=labels(1)))
+    for phase in ("Running", "Pending") * 10:
+        await berth.set_status(kind, "a", phase=phase)
+        berth.pump()
+    log = berth.service.state.journal
+    assert (len(log) > 20, log.horizon) == (True, 0)
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_it_keeps_the_newest_entries_that_fit_both_limits(monkeypatch, seed):
     monkeypatch.setattr(journal, "MAX_LARGE_BYTES", LIMIT)

@@ -29,7 +29,7 @@ from berth_server.kinds.pod.model.spec_cache import parse_pod
 from berth_server.objects.candidate import NODES, POD
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.gang_owners import JOB
-from berth_server.objects.item import Item, Requests, Stage
+from berth_server.objects.item import Item, Requests, Stage, intern_text
 from berth_server.objects.stored_texts import GROUP_EVICTION, mark_in
 from berth_server.objects.timestamps import micros
 from berth_server.objects.workload import direct_owner
@@ -71,7 +71,7 @@ def item_of(
     return Item(
         uid=metadata.uid,
         kind=POD,
-        namespace=_intern_text(metadata.namespace),
+        namespace=intern_text(metadata.namespace),
         name=metadata.name,
         version=metadata.version,
         pool=NODES,
@@ -81,14 +81,14 @@ def item_of(
         stage=stage,
         spec=needs,
         status=build_routing(needs, metadata, pod.spec, status, schedulers, has_extender=has_extender),
-        phase=_intern_text(phase),
+        phase=intern_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
         terminating=metadata.deletion_timestamp is not None,
-        assigned_name=_intern_text(node_name),
+        assigned_name=intern_text(node_name),
         group=group_name,
         effects=needs.effects,
-        nominated=_intern_text(status.nominated_node_name or ""),
+        nominated=intern_text(status.nominated_node_name or ""),
         message=message,
         conditions=conditions,
         generation=metadata.generation,
@@ -195,14 +195,7 @@ def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
     return min(max(seconds, 0), _INT32_LIMIT)
 
 
-# Thousands of Pods have equal values, so intern them. The caches are bounded, so that unused values are freed.
-
-
-@lru_cache(maxsize=8192)
-def _intern_text(text: str) -> str:
-    return text
-
-
 @lru_cache(maxsize=8192)
 def _intern_labels(labels: tuple[tuple[str, str], ...]) -> dict[str, str]:
+    """Like `intern_text`, for the labels that replicas have in common."""
     return dict(labels)
