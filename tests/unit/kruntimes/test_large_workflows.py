@@ -1,6 +1,7 @@
 """The cost of a WorkflowRun grows only with its size, however often it changes and whatever its jobs call."""
 
 import json
+from collections import Counter
 
 import pytest
 
@@ -12,6 +13,7 @@ from testkit.calls.replays import check_replay, dump_of
 from testkit.harness import Harness
 from testkit.kruntimes.manifests import job, workflow_run
 from testkit.kruntimes.virtual import virtual_cluster
+from testkit.kruntimes.workflows import UID_LABEL
 
 pytestmark = pytest.mark.costly
 
@@ -60,6 +62,27 @@ async def test_why_counts_each_called_job_once(flows, want_jobs):
     answer = (await berth.inspector.explain_pending(request)).workflow
     assert answer.summary.startswith(f"{want_jobs} job")
     assert len(*answer.facts) < 6000
+
+
+@pytest.mark.parametrize("steps", [4, 40])
+async def test_a_step_is_followed_as_often_in_a_long_job_as_in_a_short_one(monkeypatch, steps):
+    followed = Counter()
+    follow = JobSteps._follow
+    monkeypatch.setattr(JobSteps, "_follow", lambda self, uid: (followed.update([uid]), follow(self, uid)))
+    async with virtual_cluster(pods=1) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", a=job(*[1] * steps)))
+        await cluster.run_for(2 * steps)
+    assert len(followed) == steps
+    assert max(followed.values()) <= 5
+
+
+async def test_finished_steps_share_their_texts():
+    async with virtual_cluster(pods=1) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", build=job(1, 1)))
+        await cluster.run_for(5)
+        steps = cluster.berth.service.state.items.values()
+    texts = [(run.job, run.workflow, run.phase, run.assigned_uid, run.labels[UID_LABEL]) for run in steps]
+    assert [first is second for first, second in zip(*texts, strict=True)] == [True] * 5
 
 
 async def test_the_journal_and_a_dump_have_each_version_of_a_job_once(tmp_path):

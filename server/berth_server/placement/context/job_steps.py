@@ -74,13 +74,15 @@ class JobSteps:
 
         # The watch of Runs may have been ahead of this one.
         for key, job in new_jobs.items():
-            if job != old_jobs.get(key):
-                self._catch_up(after, key, job)
+            old = old_jobs.get(key, WorkflowJob())
+            if job != old:
+                followed = set(old.runs if old.steps == job.steps else ())
+                self._catch_up(after, key, [name for name in job.runs if name not in followed])
         if before is None or before.value.labels != after.value.labels:
             self._pass_on_labels(after)
 
-    def _catch_up(self, workflow: Related, key: str, job: WorkflowJob) -> None:
-        named = (self._state.item_uids.get((workflow.near.kind, workflow.namespace, name)) for name in job.runs)
+    def _catch_up(self, workflow: Related, key: str, new_runs: Iterable[str] = ()) -> None:
+        named = (self._state.item_uids.get((workflow.near.kind, workflow.namespace, name)) for name in new_runs)
         for uid in filter(None, named):
             self._follow(uid)
         run = self._state.items.get(self._latest.get(key, _Latest()).run_uid)
@@ -96,7 +98,7 @@ class JobSteps:
             callees = {}
             for caller in callers.values():
                 for key, job in caller.value.jobs.items():
-                    self._catch_up(caller, key, job)
+                    self._catch_up(caller, key)
                     called = self._state.related.get((root.near.kind, WORKFLOW_RUN, root.namespace, job.calls))
                     if called is not None and called.value.caller_uid == caller.uid:
                         callees[called.name] = called
