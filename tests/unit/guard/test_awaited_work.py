@@ -78,6 +78,17 @@ async def test_the_operators_timeout_replaces_that_of_a_run(world):
     assert await minutes_until_gone(world, DELETION) == 5
 
 
+@pytest.mark.parametrize(("bystander", "want_minutes"), [("Succeeded", 0), ("Running", 120)])
+@in_virtual_time
+async def test_the_deadline_stays_when_the_run_that_set_it_ends_early(world, bystander, want_minutes):
+    world.restart(timeout=None)
+    world.set_spec({"timeout": "2h"})
+    world.set_run("b", bystander)
+    assert await world.ask(DELETION)
+    world.set_spec({"timeout": "2h"}, phase="Succeeded")
+    assert await minutes_until_gone(world, DELETION) == want_minutes
+
+
 @in_virtual_time
 async def test_a_released_pod_goes_when_its_function_has_ended(world):
     world.set_spec(IDLING)
@@ -97,6 +108,8 @@ async def test_a_released_pod_goes_when_its_function_has_ended(world):
         pytest.param("s0 Running, s0 Running deleted", 0, id="a running step"),
         pytest.param("s0 Succeeded, s1 Pending, s1 Pending deleted", 0, id="a waiting step"),
         pytest.param("s0 Succeeded, s0 Succeeded deleted", 5, id="a finished step is cleaned up"),
+        pytest.param("s0 Running, s0 Succeeded deleted", 5, id="only its deletion shows its end"),
+        pytest.param("s0 Succeeded, s1 Running, s1 Pending", 5, id="a step waits for a retry"),
         pytest.param("s0 Succeeded, s1 Pending, s0 Running deleted", 5, id="late news of an earlier step"),
         pytest.param("s0 Succeeded, s1 Pending deleted, s1 Pending", 5, id="the step is created again"),
     ],
@@ -145,6 +158,26 @@ async def test_a_job_goes_on_if_its_run_was_cleaned_up_before_the_status_showed_
     world.set_workflow()
     world.set_step("s0", "Succeeded")
     await list_again(world, "s0", s1="Pending")
+    assert await world.ask(EVICTION)
+
+
+@in_virtual_time
+async def test_a_job_goes_on_if_the_run_that_a_list_lacked_is_restored(world):
+    await list_again(world, "s0")
+    for phase in ("Running", "Succeeded"):
+        world.set_step("s0", phase)
+        assert await world.ask(EVICTION)
+
+
+@in_virtual_time
+async def test_a_job_goes_on_if_a_list_was_compared_with_an_outdated_status(world):
+    world.set_workflow()
+    world.set_step("s0", "Running")
+    await list_again(world, "s0")
+    world.behind = {"WorkflowRun"}
+    assert await world.ask(EVICTION)
+    world.behind = set()
+    world.set_workflow(s0="Succeeded")
     assert await world.ask(EVICTION)
 
 
