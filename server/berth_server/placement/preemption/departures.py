@@ -54,6 +54,8 @@ class Departures:
         self.evicting: set[str] = set()
         """The UIDs of the victims that the watch does not show as terminating or gone yet."""
         self.stuck: set[str] = set()
+        self.victims: set[str] = set()
+        """The UIDs of the terminating items that this server has evicted."""
         self._deadlines = timers.deadlines(self._stop_expecting)
         """When each evicted or terminating item is no longer expected to go."""
         self._charges: dict[BudgetCharge, None] = {}
@@ -95,7 +97,9 @@ class Departures:
         is_known = before is not None and before.terminating and before.gone_by == after.gone_by
         if is_known:
             return
-        self.evicting.discard(after.uid)
+        if after.uid in self.evicting:
+            self.evicting.remove(after.uid)
+            self.victims.add(after.uid)
         self.stuck.discard(after.uid)
         wall = self._reader.clock.wall()
         gone_by = after.gone_by or wall
@@ -115,6 +119,7 @@ class Departures:
     def _forget(self, uid: str) -> None:
         self.evicting.discard(uid)
         self.stuck.discard(uid)
+        self.victims.discard(uid)
         self._deadlines.cancel(uid)
         self._on_left(uid)
 

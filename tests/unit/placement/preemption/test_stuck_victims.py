@@ -59,6 +59,15 @@ async def test_where_a_preemptor_evicts_after_a_victim_hangs(preemptor, other_pr
     assert await victims_until_placed(berth, hangs) == want_victims
 
 
+@pytest.mark.parametrize("preemptor", [POD, gang(1)], ids=["a Pod", "a gang"])
+async def test_pods_that_others_have_deleted_do_not_make_a_node_sick(preemptor):
+    finalized = [pod_json(name, on="a", cpu="0") for name in "xy"]
+    for pod in finalized:
+        pod["metadata"] |= {"deletionTimestamp": "2020-01-01T00:00:00Z", "finalizers": ["example.com/backup"]}
+    berth = await Preempting(*full_node("a"), *full_node("b", 90), *finalized, *preemptor).start()
+    assert await victims_until_placed(berth, only_the_first) == "aa"
+
+
 async def test_a_preemptor_leaves_one_sick_node_after_the_other():
     berth = await Preempting(*full_node("a"), *full_node("b"), *full_node("c"), *POD).start()
     assert await victims_until_placed(berth, lambda victims: victims[-1][0] != "c") == "abc"
