@@ -24,7 +24,7 @@ def webhooks_of(cluster):
 @pytest.mark.parametrize("values", [[], [README]], ids=["plain", "the values of the README"])
 def test_the_last_release_upgrades_and_rolls_back(new_cluster, chart, tmp_path, values):
     cluster = new_cluster()
-    release.export(tmp_path, "charts/berth", README, commit="4f93a3443")
+    release.export(tmp_path, "charts/berth", README)
     where = ["--namespace", "kruntimes-system", "--kubeconfig", str(cluster.kubeconfig())]
     old_values = [f"--values={tmp_path / file}" for file in values]
     chart.run(["install", "berth", str(tmp_path / "charts/berth"), "--create-namespace", *old_values, *where])
@@ -81,7 +81,7 @@ def test_an_uninstall_needs_no_namespace(new_cluster, chart):
 
 def test_a_release_has_the_same_guard_before_and_after_kruntimes(bare_cluster, chart, tmp_path):
     """0.13.0 had none before. So a rollback that changed no value could remove the guard, and its released Pods."""
-    release.export(tmp_path, "charts/berth", commit="4f93a3443")
+    release.export(tmp_path, "charts/berth")
     where = ["--kubeconfig", str(bare_cluster.kubeconfig())]
     chart.run(["install", "berth", str(tmp_path / "charts/berth"), *where])
     upgrade = ["upgrade", "berth", str(CHART), "--reset-then-reuse-values", *where]
