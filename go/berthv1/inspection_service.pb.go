@@ -40,9 +40,9 @@ const (
 	GroupState_GROUP_STATE_PARTIALLY_BOUND GroupState = 5
 	// The group has its minimum.
 	GroupState_GROUP_STATE_SCHEDULED GroupState = 6
-	// The group had its minimum and now runs below it.
+	// The group had its minimum. It now runs below it, or Berth has seen it lose its last members.
 	GroupState_GROUP_STATE_DEGRADED GroupState = 7
-	// The group had its minimum, and no member runs or waits any more.
+	// The group had its minimum, no member runs or waits any more, and Berth has not seen it lose its last members.
 	GroupState_GROUP_STATE_FINISHED GroupState = 8
 	// The group's tree is not valid.
 	GroupState_GROUP_STATE_INVALID GroupState = 9

@@ -14,7 +14,7 @@ STATES = {
     "half-done": ("Scheduled", True, [_RUNS, _SUCCEEDED]),
     "degraded": ("Degraded", True, [_RUNS, _FAILED]),
     "succeeded": ("Finished", True, [_SUCCEEDED, _SUCCEEDED]),
-    "failed": ("Degraded", True, [_FAILED, _FAILED]),
+    "failed": ("Finished", True, [_FAILED, _FAILED]),
     "cleaned-up": ("Finished", True, []),
 }
 """For each gang of two: its state, whether it has been scheduled once, and its members."""

@@ -43,9 +43,9 @@ class _GroupStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_GroupState
     GROUP_STATE_SCHEDULED: _GroupState.ValueType  # 6
     """The group has its minimum."""
     GROUP_STATE_DEGRADED: _GroupState.ValueType  # 7
-    """The group had its minimum and now runs below it."""
+    """The group had its minimum. It now runs below it, or Berth has seen it lose its last members."""
     GROUP_STATE_FINISHED: _GroupState.ValueType  # 8
-    """The group had its minimum, and no member runs or waits any more."""
+    """The group had its minimum, no member runs or waits any more, and Berth has not seen it lose its last members."""
     GROUP_STATE_INVALID: _GroupState.ValueType  # 9
     """The group's tree is not valid."""
 
@@ -66,9 +66,9 @@ GROUP_STATE_PARTIALLY_BOUND: GroupState.ValueType  # 5
 GROUP_STATE_SCHEDULED: GroupState.ValueType  # 6
 """The group has its minimum."""
 GROUP_STATE_DEGRADED: GroupState.ValueType  # 7
-"""The group had its minimum and now runs below it."""
+"""The group had its minimum. It now runs below it, or Berth has seen it lose its last members."""
 GROUP_STATE_FINISHED: GroupState.ValueType  # 8
-"""The group had its minimum, and no member runs or waits any more."""
+"""The group had its minimum, no member runs or waits any more, and Berth has not seen it lose its last members."""
 GROUP_STATE_INVALID: GroupState.ValueType  # 9
 """The group's tree is not valid."""
 Global___GroupState: _TypeAlias = GroupState  # noqa: Y015

@@ -45,7 +45,7 @@ async def test_the_life_of_a_gang() -> None:
         (GroupState.RESERVED, 0, 2, 0),
         (GroupState.SCHEDULED, 0, 0, 2),
         (GroupState.DEGRADED, 0, 0, 1),
-        (GroupState.DEGRADED, 0, 0, 0),
+        (GroupState.FINISHED, 0, 0, 0),
     ]
 
 

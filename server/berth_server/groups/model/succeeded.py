@@ -37,8 +37,6 @@ def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: Abstr
 
     `unfinished` has the names of the live members. A recorded name that such a member uses again does not count.
     """
-    if unfinished and group.minimum == 1 and not group.parent:
-        return len(succeeded)  # a later member reaches this minimum alone, so the record only tells how a group ended
     record = record_of(group)
     known_by_name = len(record.names | succeeded)
     # A record that was too long for all its names counts more members than it lists.
@@ -51,6 +49,8 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
     """Return the condition that adds the names in `succeeded` to the record, or None if no write is needed."""
     if group.is_declared_gang:
         return None  # there is no PodGroup of the Workload API that could store the record
+    if group.minimum == 1 and not group.parent:
+        return None  # any later member reaches this minimum alone, and no parent group counts on this group
 
     record = record_of(group)
     new_names = succeeded - record.names

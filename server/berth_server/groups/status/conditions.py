@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from berth_server.groups.model.headcount import Headcount, headcount
-from berth_server.groups.model.succeeded import has_succeeded
 from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
@@ -28,6 +27,8 @@ PARTIALLY_BOUND: Final = "PartiallyBound"
 """Some members are assigned, but the group has never reached its minimum."""
 BELOW_MIN_COUNT: Final = "BelowMinCount"
 """The group reached its minimum and has since dropped below it."""
+LOST: Final = "; the last members were lost"
+"""Ends the message if no member runs or waits. The caller writes such a condition only if it knows of the loss."""
 INVALID: Final = {POD_GROUP: "PodGroupError", COMPOSITE_POD_GROUP: "CompositePodGroupError"}
 """The reason for a group in an invalid tree, by group kind."""
 EVENTS: Final = {
@@ -91,7 +92,7 @@ def _conditions_of_subtree(
 
     has_condition = MIN_COUNT_SATISFIED in stored
     min_count = _min_count_condition(group, count, was_scheduled=was_scheduled, has_condition=has_condition)
-    if min_count is not None and (count.has_minimum or not has_finished(state, group, count)):
+    if min_count is not None:
         conditions.append(min_count)
     yield group, conditions
 
@@ -113,22 +114,7 @@ def _min_count_condition(
     if not count.active and not has_condition:
         return None  # the group has never had a scheduled member
     what = "members" if group.kind == POD_GROUP else "groups"
-    message = f"{count.scheduled} of {count.minimum} required {what} are scheduled"
+    ending = "" if count.active or count.waiting else LOST
+    message = f"{count.scheduled} of {count.minimum} required {what} are scheduled{ending}"
     reason = BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND
     return OwnCondition(MIN_COUNT_SATISFIED, FALSE, reason, message)
-
-
-def has_finished(state: ClusterState, group: Group, count: Headcount) -> bool:
-    """Whether no member runs or waits any more, and none of the group's minimum is known to be lost."""
-    if count.active or count.reserved or count.waiting:
-        return False
-    if count.has_minimum:
-        return True
-    stored = read_conditions(group.conditions).get(MIN_COUNT_SATISFIED)
-    if group.kind == COMPOSITE_POD_GROUP:  # a child that is deleted takes its record of succeeded members along
-        children = state.groups.children(group)
-        is_satisfied = stored is None or stored.status == TRUE
-        return is_satisfied and all(has_finished(state, child, headcount(state, child)) for child in children)
-    # Declared gangs and other schedulers' groups have no such record, so their deleted members may have succeeded.
-    has_record = stored is not None and not group.is_declared_gang
-    return not has_record and all(has_succeeded(state.items[uid]) for uid in state.groups.linked(group))

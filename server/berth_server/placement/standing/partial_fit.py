@@ -16,6 +16,7 @@ from berth_server.placement.groups.rejections import blocking_refusals
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.planner import ContextWithExclusions
 from berth_server.placement.standing.recipients import Recipient
+from berth_server.state.domains import topology_value
 from berth_server.state.trial import Trial
 
 
@@ -33,7 +34,7 @@ async def find_partial_fit(
     if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
-    context = _InLargeDomains(reader, recipient.tree, pause, promised)
+    context = _InLargeDomains(reader, recipient, pause, promised)
     tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
     outcome = await _place_greedily(context, tree)
 
@@ -50,13 +51,16 @@ async def find_partial_fit(
 class _InLargeDomains(ContextWithExclusions):
     """Keeps each group out of the domains that can never hold its real minimum, unless no domain can.
 
-    To protect a rack that is too small would send other items to the rack that the gang needs.
+    To protect a rack that is too small would send other items to the rack that the gang needs. But a rack
+    with a new Node may be growing for the gang.
     """
 
-    def __init__(self, reader: Reader, tree: Tree, pause: Pause, excluded: frozenset[str]) -> None:
+    def __init__(self, reader: Reader, recipient: Recipient, pause: Pause, excluded: frozenset[str]) -> None:
         super().__init__(reader, Trial(reader.state), pause, excluded)
         self._trees = Trees(reader)
-        self._real_groups = {group.uid: group for group in groups_in(tree)}
+        self._real_groups = {group.uid: group for group in groups_in(recipient.tree)}
+        gang = reader.state.kept_places.waiting_gangs.get(recipient.entry.uid)
+        self._new_nodes = [each for each in reader.state.candidates.values() if gang and each.created > gang.new_after]
 
     @override
     def regions_for(self, group: Tree, region: Region) -> list[Region]:
@@ -65,7 +69,8 @@ class _InLargeDomains(ContextWithExclusions):
             return regions
         # Excluded candidates count too, because the items that they are promised to will end.
         large = set(regions_large_enough(self._trees.context(""), self._real_groups[group.uid], region))
-        return [each for each in regions if each in large] if large else regions
+        growing = {topology_value(node, group.key, self._state.related) for node in self._new_nodes}
+        return [each for each in regions if not large or each in large or dict(each)[group.key] in growing]
 
 
 async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:

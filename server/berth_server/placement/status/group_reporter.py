@@ -10,30 +10,31 @@ parent is missing, or the parents form a cycle.
 A member that has succeeded counts toward its gang's minimum even after its deletion. So one condition of the PodGroup,
 called the *record* here, lists the names of such members.
 
-The conditions follow from the observed objects, and from two inputs that a restart loses: the failure of each group's
-last attempt, and the names that the record still lacks. Groups of other schedulers are left alone.
+The conditions follow from the observed objects, and from three inputs that a restart loses: the failure of each group's
+last attempt, how members ended, and the names that the record still lacks. Groups of other schedulers are left alone.
 """
 
 from collections.abc import Iterable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, Literal
 
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of
+from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import Outcome
-from berth_server.groups.model.relatives import all_below, leaf_of_member, topmost_group_of
+from berth_server.groups.model.relatives import all_below, leaf_of_member, leaves_below, topmost_group_of
+from berth_server.groups.model.seats import is_dropping_out
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import (
     INITIALLY_SCHEDULED,
-    MIN_COUNT_SATISFIED,
+    LOST,
     SCHEDULED_IN_V1ALPHA2,
     conditions_of_invalid_tree,
     wanted_conditions,
 )
 from berth_server.groups.status.failures import GroupFailure, failures
-from berth_server.objects.candidate import POD
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.conditions import TRUE, OwnCondition, transition_time
+from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.ingest import Ingest
@@ -62,14 +63,13 @@ class GroupReporter:
         self._reconciler = reconciler
         self._telemetry = telemetry
         self._ingest = ingest
-        self._started_at = reader.clock.wall()
         self._conditions = GroupConditions(reader, reconciler, telemetry, self._reconcile_later, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
         self._unrecorded_names: dict[str, set[str]] = {}
         """By PodGroup UID, the names of deleted members that have succeeded, until the record needs none of them."""
-        self._left_by_ours: set[str] = set()
-        """The UIDs of the PodGroups from which a member of Berth's was deleted."""
+        self._endings: dict[str, Literal["succeeded", "stopped", "evicted"]] = {}
+        """By PodGroup UID, how Berth has seen members end since the last one arrived."""
         followed = self._reader.kinds.followed.get(POD_GROUP)
         is_v1alpha2 = followed is not None and followed.api.version == "v1alpha2"
         self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
@@ -107,9 +107,12 @@ class GroupReporter:
             if event.change is ChangeKind.CANDIDATE_REMOVED:
                 self._reconciler.reconcile(_ORPHANS, self._reconcile_orphans, Lane.URGENT, GATHER_SECONDS)
 
-        is_being_deleted = change.after is None or change.after.terminating
-        if change.before is not None and change.before.group and is_being_deleted:
-            self._remember_deleted(change.before)
+        item = change.after or change.before
+        leaf = leaf_of_member(self._reader.state, item) if item is not None and item.group else None
+        if leaf and change.before is None:
+            self._endings.pop(leaf.uid, None)
+        elif leaf and change.before and self._reader.kind(change.before).eligibility.is_ours(change.before):
+            self._remember_ending(leaf, change.before, change.after)
 
     def _group_changed(self, uid: str) -> None:
         group = self._reader.state.groups.get(uid)
@@ -118,22 +121,24 @@ class GroupReporter:
         else:
             self._reconcile_tree_of(group)
 
-    def _remember_deleted(self, item: Item) -> None:
-        """Note a member that is being deleted. If it has succeeded, have its name added to the record at once."""
-        leaf = leaf_of_member(self._reader.state, item)
-        if leaf is None or not self._reader.kind(item).eligibility.is_ours(item):
-            return
-        self._left_by_ours.add(leaf.uid)
-        record_needs_name = has_succeeded(item) and condition_for(leaf, {item.name}) is not None
-        if record_needs_name:
-            self._unrecorded_names.setdefault(leaf.uid, set()).add(item.name)
+    def _remember_ending(self, leaf: Group, before: Item, after: Item | None) -> None:
+        """Note how a member ends. If a succeeded one is being deleted, have its name added to the record at once."""
+        is_being_deleted = after is None or after.terminating
+        if has_succeeded(before) or (after is not None and has_succeeded(after)):
+            self._endings[leaf.uid] = "succeeded"
+        elif is_being_deleted and (after or before).eviction_mark:
+            self._endings[leaf.uid] = "evicted"
+        elif before.stage is not Stage.TERMINAL and (after is None or after.stage is Stage.TERMINAL):
+            self._endings.setdefault(leaf.uid, "stopped")
+        if is_being_deleted and has_succeeded(before) and condition_for(leaf, {before.name}) is not None:
+            self._unrecorded_names.setdefault(leaf.uid, set()).add(before.name)
             self._reconcile_later(leaf.uid, seconds=0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
         self._unrecorded_names.pop(uid, None)
-        self._left_by_ours.discard(uid)
+        self._endings.pop(uid, None)
         self._reconciler.forget((_TREE_STATUS, uid))
 
     def _reconcile_orphans(self) -> None:
@@ -172,16 +177,13 @@ class GroupReporter:
 
     def _report_conditions(self, top: Group) -> None:
         """Give `GroupConditions` the conditions that each group of a tree should have."""
-        wanted = [
-            (group, conditions, self._updated_record(group)) for group, conditions in self._wanted_conditions(top)
-        ]
-        # A deleted member that has succeeded looks lost until it is recorded. That write causes the next reconcile.
-        is_count_too_low = any(record and group.uid in self._unrecorded_names for group, _, record in wanted)
-        for group, conditions, record in wanted:
-            certain = [each for each in conditions if each.status == TRUE or not is_count_too_low]
+        for group, conditions in list(self._wanted_conditions(top)):
+            record = self._updated_record(group)
             if record is None:
                 self._unrecorded_names.pop(group.uid, None)
-            self._conditions.set_wanted(group, [*certain, record] if record else certain)
+                self._conditions.set_wanted(group, conditions)
+            else:
+                self._conditions.set_wanted(group, [*conditions, record])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
@@ -199,7 +201,25 @@ class GroupReporter:
         fault = fault_of(state, root) or self._fault_of_mixed_schedulers(root)
         if fault:
             return conditions_of_invalid_tree(all_below(state, root), fault, self._condition_names)
-        return wanted_conditions(state, root, self._failures, self._condition_names)
+        wanted = dict(wanted_conditions(state, root, self._failures, self._condition_names))
+        claims = [(group, each) for group in wanted for each in wanted[group] if each.message.endswith(LOST)]
+        with_losses = set(self._leaves_with_losses(root) if claims else ())
+        for group, claim in claims:
+            if with_losses.isdisjoint(all_below(state, group)):
+                wanted[group].remove(claim)
+        return wanted.items()
+
+    def _leaves_with_losses(self, root: Group) -> Iterator[Group]:
+        """Yield the PodGroups of a tree that are known to have lost a member. One that is gone may have succeeded."""
+        state = self._reader.state
+        seen = {leaf: self._endings.get(leaf.uid) for leaf in leaves_below(state, root)}
+        has_success = any(ending == "succeeded" or headcount(state, leaf).succeeded for leaf, ending in seen.items())
+        # Workers fail or are deleted when their launcher has succeeded, and that is no loss.
+        is_clean_up = has_success and not headcount(state, root).active
+        for leaf, ending in seen.items():
+            leaving = (item for item in self._members(leaf) if item.uses_capacity and is_dropping_out(state, item))
+            if ending == "evicted" or (not is_clean_up and (ending == "stopped" or any(leaving))):
+                yield leaf
 
     def _updated_record(self, group: Group) -> OwnCondition | None:
         """Return a PodGroup's record with the succeeded members added, or None if it needs no further name."""
@@ -209,15 +229,10 @@ class GroupReporter:
         return condition_for(group, names) if names else None
 
     def _is_ours(self, group: Group) -> bool:
-        """Whether the tree has a member that Berth schedules or, if it has no members, had one."""
-        if members := list(self._members(group)):
-            return any(self._reader.kind(item).eligibility.is_ours(item) for item in members)
-        if any(subgroup.uid in self._left_by_ours for subgroup in all_below(self._reader.state, group)):
+        """Whether the tree has a member that Berth schedules, or had one whose end Berth has seen."""
+        if any(subgroup.uid in self._endings for subgroup in all_below(self._reader.state, group)):
             return True
-        # Its Pods may have gone while Berth was down. A later condition is from a Berth that watches another kind.
-        satisfied_at = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
-        schedules_pods = any(kind.name == POD and kind.schedulers for kind in self._reader.kinds)
-        return schedules_pods and satisfied_at is not None and satisfied_at <= self._started_at
+        return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 
     def _fault_of_mixed_schedulers(self, root: Group) -> str:
         """Return a message if pending members name different schedulers, because then no scheduler places the tree."""

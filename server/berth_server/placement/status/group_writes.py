@@ -9,10 +9,7 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from berth_server.groups.status.conditions import (
-    EVENTS,
-    INVALID,
-)
+from berth_server.groups.status.conditions import EVENTS, INVALID, LOST
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group
@@ -160,6 +157,8 @@ def _find_changes(group: Group, conditions: Sequence[OwnCondition]) -> _Conditio
 def _is_urgent_change(before: OwnCondition, now: OwnCondition) -> bool:
     if before.status != now.status or not _same_reason(before.reason, now.reason):
         return True
+    if now.message.endswith(LOST):
+        return not before.message.endswith(LOST)  # the group's state is read from it
     # This message is the record of succeeded members. It affects decisions, so it must not wait.
     return now.type == MEMBERS_SUCCEEDED and not _same_text(before, now)
 

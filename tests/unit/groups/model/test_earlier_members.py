@@ -122,7 +122,7 @@ def recorded(message, minimum=4, at=10, **fields):
         pytest.param(recorded("1 succeeded: c"), "c", None, id="nothing new"),
         pytest.param(recorded("1 succeeded: c", 2), "ab", "2 succeeded: c,a", id="only up to the minimum"),
         pytest.param(recorded("edited"), "a", "1 succeeded: a", id="an unreadable record"),
-        pytest.param(gang_group(1), "a", "1 succeeded: a", id="a group of one"),
+        pytest.param(gang_group(1), "a", None, id="no gang"),
         pytest.param(gang_group(1, parent="c"), "a", "1 succeeded: a", id="the child of a composite"),
         pytest.param(gang_group(source="volcano"), "a", None, id="a declared gang"),
     ],

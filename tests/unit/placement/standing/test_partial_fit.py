@@ -107,6 +107,28 @@ async def test_the_first_node_of_an_autoscalers_rack_is_used_last(size, more, wa
     assert set(await nodes_of_small_pods(harness)) == want
 
 
+@pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param(IN_A_RACK, id="one group"),
+        pytest.param([composite("c", 1, key="zone"), *gang(8, parent="c", key=RACK)], id="a tree"),
+    ],
+)
+async def test_a_rack_that_grows_for_the_gang_is_protected_although_a_busy_rack_could_hold_it(things):
+    harness = await waiting(*BUSY_RACK, *things)
+    harness.put(*racks(age=0, bx1=4))
+    await checked(harness, REVIEW_SECONDS, ONLY_STEERS)
+    assert partial_fit(harness) == {"bx1"}
+    assert set(await nodes_of_small_pods(harness)) == {"ax1", "ax2"}
+
+
+async def test_a_new_node_in_one_small_rack_does_not_protect_another():
+    harness = await waiting(*BUSY_RACK, *racks(bx1=4, bx2=2), *IN_A_RACK)
+    harness.put(*racks(age=0, cx1=1))
+    await checked(harness, REVIEW_SECONDS, ONLY_STEERS)
+    assert partial_fit(harness) == {"ax1", "ax2"}
+
+
 async def test_a_gang_whose_running_members_fix_a_small_rack_keeps_its_places_there():
     running = member_pod("running", cpu="1", on="bx1")
     harness = await waiting(*racks(ax1=20, bx1=4), running, *gang(8, key=RACK))

@@ -8,12 +8,23 @@ from berth_server.groups.status.conditions import MIN_COUNT_SATISFIED
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.conditions import read_conditions
+from berth_server.objects.stored_texts import GROUP_EVICTION, eviction_mark, eviction_message
 from testkit.builders import runtime_pod
 from testkit.groups.declared_gangs import LABEL
 from testkit.groups.gang_owners import job_json, pods_of
-from testkit.groups.group_objects import FOLLOWED, composite, member_pod, member_run, pod_group, stage
+from testkit.groups.group_objects import (
+    ENGINES,
+    FOLLOWED,
+    SCHEDULING,
+    composite,
+    member_pod,
+    member_run,
+    pod_group,
+    stage,
+)
 from testkit.groups.progress import quiet
 from testkit.harness import Harness
+from testkit.kinds import pod_kind
 from testkit.pods import node_json, pod_json
 
 NODE = node_json("n1", cpu="8")
@@ -81,28 +92,123 @@ async def end(harness, names, phase):
         await harness.set_status("Pod", name, phase=phase)
 
 
+async def terminate(harness, names):
+    for name in names:
+        await harness.change("Pod", name, {"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
+
+
 async def delete(harness, names, kind="Pod"):
     for name in names:
         await harness.delete(kind, name)
 
 
 @each_group
-@pytest.mark.parametrize("how", ["deleted", "failed", "exit 0 on eviction", "deleted while Berth is down"])
+@pytest.mark.parametrize("how", ["deleted", "failed", "exit 0 on eviction", "terminating while Berth is down"])
 async def test_a_group_that_loses_all_members_at_once_is_below_its_minimum(things, how):
     harness, events = await running(*things)
     names = pods_in(things)
     if how == "failed":
         await end(harness, names, "Failed")
+    elif how == "deleted":
+        await delete(harness, names)
     elif how == "exit 0 on eviction":
-        for name in names:
-            await harness.change("Pod", name, {"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
+        await terminate(harness, names)
         await end(harness, names, "Succeeded")
     else:
-        await delete(harness, names)
-    if how == "deleted while Berth is down":
+        harness.kill()
+        await terminate(harness, names)
         harness = await restarted(harness, recorder=events)
     assert await status(harness) == LOST
     assert "GroupBelowMinCount" in events.reasons
+    if how != "deleted":
+        await delete(harness, names)
+    assert await status(await restarted(harness)) == LOST
+
+
+@each_group
+async def test_a_group_that_loses_its_members_one_by_one_is_below_its_minimum(things):
+    harness, _ = await running(*things)
+    for name in pods_in(things):
+        await delete(harness, [name])
+        await status(harness)
+    assert await status(harness) == LOST
+
+
+@each_group
+async def test_members_that_succeed_and_go_while_no_berth_runs_are_not_lost(things):
+    harness, events = await running(*things)
+    harness.kill()
+    await end(harness, pods_in(things), "Succeeded")
+    await delete(harness, pods_in(things))
+    written = harness.store.written
+    assert await status(await restarted(harness, recorder=events)) == DONE
+    assert harness.store.written == written
+
+
+@pytest.mark.parametrize("shape", ["one", "basic"])
+async def test_the_success_of_a_group_that_needs_one_member_costs_no_write(shape):
+    harness, _ = await running(*GROUPS[shape])
+    await end(harness, pods_in(GROUPS[shape]), "Succeeded")
+    written = harness.store.written
+    assert (await status(harness), harness.store.written) == (DONE, written)
+
+
+LAUNCHED = {
+    "basic": [pod_group("g", None), *members("launcher", "a", "b")],
+    "gang": [pod_group("g", 3), *members("launcher", "a", "b")],
+    "child": [
+        composite("c"),
+        pod_group("x", 1, parent="c"),
+        pod_group("g", 2, parent="c"),
+        *members("launcher", group="x"),
+        *members("a", "b"),
+    ],
+    "tree": [
+        composite("g"),
+        pod_group("x", 1, parent="g"),
+        pod_group("y", 2, parent="g"),
+        *members("launcher", group="x"),
+        *members("a", "b", group="y"),
+    ],
+}
+each_launched_group = pytest.mark.parametrize("things", LAUNCHED.values(), ids=LAUNCHED)
+
+
+@each_launched_group
+@pytest.mark.parametrize("how", ["at once", "with the launcher", "killed", "one by one", "before the launcher ends"])
+async def test_workers_that_are_stopped_when_their_launcher_succeeds_are_not_lost(things, how):
+    harness, events = await running(*things)
+    if how == "before the launcher ends":
+        await delete(harness, "ab")
+        await status(harness)
+    await end(harness, ["launcher"], "Succeeded")
+    await status(harness)
+    if how == "killed":
+        await terminate(harness, "ab")
+        assert await status(harness) == DONE
+        await end(harness, "ab", "Failed")
+    for names in {"one by one": "ab", "with the launcher": [["launcher", "a", "b"]]}.get(how, ["ab"]):
+        await delete(harness, names if how != "before the launcher ends" else ())
+        await status(harness)
+
+    found = await status(harness)
+    if how in ("at once", "with the launcher", "killed"):
+        assert (found, "GroupBelowMinCount" in events.reasons) == (DONE, False)
+    # Workers that all go while their launcher still runs are lost to a group that has no other members.
+    has_lost_all = things is LAUNCHED["child"] and how == "before the launcher ends"
+    assert found[1] == ("Degraded" if has_lost_all else "Finished")
+    assert await status(await restarted(harness)) == found
+
+
+@pytest.mark.parametrize("shape", ["gang", "child", "tree"])
+async def test_a_gang_that_is_evicted_whole_is_lost_although_a_member_has_succeeded(shape):
+    harness, _ = await running(*LAUNCHED[shape])
+    await end(harness, ["launcher"], "Succeeded")
+    mark = {"type": GROUP_EVICTION, "status": "True", "message": eviction_message(eviction_mark(0, "ab"))}
+    for name in "ab":
+        await harness.set_status("Pod", name, conditions=[mark])
+    await delete(harness, "ab")
+    assert await status(harness) == LOST
     assert await status(await restarted(harness)) == LOST
 
 
@@ -139,6 +245,7 @@ async def test_a_tree_keeps_its_outcome_when_its_children_are_deleted(phase, wan
 async def test_a_declared_gang_keeps_its_outcome_while_its_pods_are_cleaned_up(phase, want):
     harness, _ = await running(*(LABEL.join(pod_json(name, on="n1"), "g", 2) for name in "ab"))
     await end(harness, "ab", phase)
+    await status(harness)
     await harness.delete("Pod", "a")
     assert await status(harness) == want
 
@@ -152,25 +259,34 @@ async def test_the_next_member_of_a_finished_group_of_one_still_has_to_be_schedu
     assert await status(harness) == ("False", "Pending")
 
 
-@pytest.mark.parametrize("kind", ["only Runs", "reads Pods"])
-async def test_a_berth_that_schedules_no_pods_leaves_a_group_without_members_alone(kind):
+async def test_an_earlier_success_does_not_hide_the_loss_of_the_next_member():
+    harness, _ = await running(*GROUPS["one"])
+    await end(harness, "a", "Succeeded")
+    await delete(harness, "a")
+    harness.put(*members("next"))
+    assert await status(harness) == RUNS
+    await delete(harness, ["next"])
+    assert await status(harness) == LOST
+
+
+@pytest.mark.parametrize("gang_of", ["Runs", "Pods"])
+async def test_a_berth_that_watches_another_kind_takes_no_running_gang_for_lost(gang_of):
+    pod = runtime_pod("p1")
+    runs = [pod, pod_group(), *(member_run(name, phase="Running", on=pod) for name in "ab")]
+    harness, _ = await running(*(runs if gang_of == "Runs" else GROUPS["gang"]))
+    harness.kill()
+    await harness.advance(60)
+    kinds = Kinds([pod_kind(SCHEDULING) if gang_of == "Runs" else run_kind()], FOLLOWED)
+    other = await Harness(kinds=kinds, engines=ENGINES, store=harness.store, clock=harness.clock).start()
+    condition, state = await status(other)
+    assert (condition, state == "Degraded") == ("True", False)
+
+
+async def test_the_loss_of_another_schedulers_members_is_not_written():
     harness, _ = await running(*GROUPS["gang"])
-    await delete(harness, "ab")
-    if kind == "only Runs":
-        harness.kill()
-        other = await Harness(kinds=Kinds([run_kind()], FOLLOWED), store=harness.store, clock=harness.clock).start()
-    else:
-        other = await restarted(harness, claims=Ownership())
-    condition, _state = await status(other)
-    assert condition == "True"
-
-
-async def test_a_condition_that_another_berth_has_written_since_the_start_is_left_alone():
-    harness = await stage(pod_group())
-    await quiet(harness, 60)
-    written = {"type": MIN_COUNT_SATISFIED, "status": "True", "lastTransitionTime": "2026-01-01T00:00:30Z"}
-    await harness.set_status("PodGroup", "g", conditions=[written])
-    condition, _state = await status(harness)
+    reader = await restarted(harness, claims=Ownership())
+    await delete(reader, "ab")
+    condition, _state = await status(reader)
     assert condition == "True"
 
 
