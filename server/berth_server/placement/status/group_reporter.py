@@ -202,11 +202,11 @@ class GroupReporter:
         if fault:
             return conditions_of_invalid_tree(all_below(state, root), fault, self._condition_names)
         wanted = dict(wanted_conditions(state, root, self._failures, self._condition_names))
-        claims = [(group, each) for group in wanted for each in wanted[group] if each.message.endswith(LOST)]
-        with_losses = set(self._leaves_with_losses(root) if claims else ())
-        for group, claim in claims:
+        ended = [group for group in wanted if any(each.message.endswith(LOST) for each in wanted[group])]
+        with_losses = set(self._leaves_with_losses(root) if ended else ())
+        for group in ended:
             if with_losses.isdisjoint(all_below(state, group)):
-                wanted[group].remove(claim)
+                wanted[group] = [each for each in wanted[group] if not each.message.endswith(LOST)]
         return wanted.items()
 
     def _leaves_with_losses(self, root: Group) -> Iterator[Group]:
