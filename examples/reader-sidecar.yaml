@@ -59,6 +59,9 @@ kind: Role
 metadata: {name: placement-aware, namespace: default}
 rules:
   - apiGroups: [placement.berth.dev]
+    resources: [placements]
+    verbs: [get]
+  - apiGroups: [placement.berth.dev]
     resources: [reservations, bindings]
     verbs: [create]
   - apiGroups: [placement.berth.dev]
