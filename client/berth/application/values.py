@@ -4,7 +4,7 @@ A user's file may have anything anywhere, such as a string for `spec`. These fun
 `text(manifest, "spec", "nodeName")` is "" unless the whole path exists and ends in a string.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from berth.manifests.gangs import LABEL, GangLink, link_of
@@ -146,3 +146,10 @@ def pod_count(manifest: JSON) -> int:
 
 def _integer_or_default(value: Any, default: int) -> int:
     return value if type(value) is int else default
+
+
+def is_hook_of_other_events(body: JSON, events: Collection[str]) -> bool:
+    """Whether the object is a hook of Helm, such as a test, that Helm creates at none of these events."""
+    annotation = text(body, "metadata", "annotations", "helm.sh/hook")
+    own_events = {event.strip().lower() for event in annotation.split(",")}
+    return bool(annotation) and own_events.isdisjoint(events)

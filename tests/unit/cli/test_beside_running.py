@@ -137,3 +137,21 @@ def test_why_says_which_requests_of_a_running_deployment_would_fit(tmp_path, is_
     applied = [too_large, new_set, put(pending, ("metadata", "ownerReferences"), owners)]
     cluster = cluster_with(tmp_path, *(applied if is_applied else []))
     assert "would fit with requests of at most 3 cpu" in ask(cluster, "why --timeout 120s", too_large).stdout
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("hook", "is_update", "want_code", "want_skipped"),
+    [
+        pytest.param("post-install", True, 0, True, id="after an install"),
+        pytest.param("pre-install, test", True, 0, True, id="before an install"),
+        pytest.param("post-install,post-upgrade", True, 3, False, id="also after an upgrade"),
+        pytest.param("post-install", False, 3, False, id="a first install"),
+    ],
+)
+def test_a_hook_that_fits_nowhere_never_counts_as_fitting(tmp_path, hook, is_update, want_code, want_skipped):
+    huge = put(one_cpu("seed", hook), ("spec", "template"), template("64"))
+    result = ask(cluster_with(tmp_path), "simulate --exit-code", UNCHANGED if is_update else one_cpu("new"), huge)
+    assert result.exit_code == want_code, result.output
+    assert "2 of 2 workloads" not in result.output
+    assert ("Job ns/seed: skipped, because it is a Helm hook that no upgrade runs" in result.output) is want_skipped

@@ -176,6 +176,7 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     report = await scenario.ask(source.client, profile="")
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
+    notes += report.skipped_hooks()
     maps = []
     with skip_if_unavailable(notes, "the map"):
         maps = await maps_of_simulation(source, report, {node.name for node in drained_nodes})
