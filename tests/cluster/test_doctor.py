@@ -23,7 +23,7 @@ from berth_server.objects.clock import SECOND
 from testkit.cluster.api import Api, admin
 from testkit.cluster.kruntimes import add_pod, beating, run_manifest
 from testkit.cluster.processes import Cluster
-from testkit.e2e.process import COMMAND, environment, process
+from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
 from testkit.property.scheduler_configs import scheduler_config
 
 pytestmark = pytest.mark.cluster
@@ -251,3 +251,21 @@ async def test_a_memory_limit_that_is_too_low_for_the_cluster(shared_cluster, mo
     monkeypatch.setattr("berth_server.app.doctor.memory_limit", lambda: mebibytes * 2**20)
     findings = examine(Settings(kubeconfig=str(shared_cluster.kubeconfig())), Config(pods=PodsConfig("read")))
     assert [finding.state async for finding in findings if finding.check == "memory"] == want
+
+
+@pytest.mark.slow
+async def test_a_missing_driver_is_named_until_it_is_back(shared_cluster: Cluster) -> None:
+    async with admin(shared_cluster) as api:
+        lease = "--lease-namespace", await api.new_namespace()
+    flags = "--kubeconfig", str(shared_cluster.kubeconfig()), *lease, "--driver", "off", "--log-format", "json"
+
+    async def until_named(*, is_named):
+        async with asyncio.timeout(120):
+            while ("failed   driver" in (await doctor(shared_cluster, *lease))[1]) != is_named:
+                await asyncio.sleep(2)
+
+    with process(*flags, "--listen", ANY_PORT, "--metrics-listen", "off") as server:
+        address = server.until_serving()
+        await until_named(is_named=True)
+        with process("--target", address, verb="drive"):
+            await until_named(is_named=False)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -250,3 +251,28 @@ async def test_a_driver_without_a_server_logs_one_error(failures, standby_answer
     assert len(errors.lines) == want_errors
     assert all(values == {"reason": "bad certificate"} for _, values in errors.lines[-1:])
     assert log.lines[-1] == ("the server answers again", {})
+
+
+@pytest.mark.parametrize(
+    ("displaced_by", "want_errors"),
+    [
+        pytest.param("the scheduler of kruntimes holds the Lease", 0, id="before the switch"),
+        pytest.param("", 1, id="other"),
+    ],
+)
+async def test_a_server_that_is_meant_to_wait_for_the_lease_is_no_error(monkeypatch, displaced_by, want_errors):
+    log = NullLog()
+    async with served() as (harness, server), berth.Client(str(server.addresses[0])) as client:
+        replica = harness.service.reader.replica
+        replica.leader = False
+        replica.displaced_by = displaced_by
+        clock = FakeClock()
+        began = clock.monotonic()
+
+        async def sleep(_seconds):
+            clock.advance(20)
+            replica.leader = clock.monotonic() - began > 60
+
+        monkeypatch.setattr("berth_server.rpc.remote.asyncio", SimpleNamespace(sleep=sleep))
+        await RemotePlacing(client, clock, log, lease=LEASE).pop(max_items=1, wait=0)
+    assert [event for event, _ in log.lines].count("still cannot pop from the server; retrying") == want_errors

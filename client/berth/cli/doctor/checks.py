@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from berth.cli.connection.session import Session
 from berth.cli.doctor.findings import SHARED_NODES_REMEDY, Finding, State, memory_warnings
 from berth.cli.failures import failure_of, is_leader_unreachable
+from berth.no_driver import DRIVER_IS_MISSING, DRIVER_REMEDY
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -91,7 +92,8 @@ def check_health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     yield from memory_warnings("the server has used", peak_bytes, limit_bytes)
 
     if info.brake:
-        yield Finding("placement", State.FAILED, f"paused: {info.brake}", SERVER_DOCTOR_REMEDY)
+        remedy = DRIVER_REMEDY if DRIVER_IS_MISSING in info.brake else SERVER_DOCTOR_REMEDY
+        yield Finding("placement", State.FAILED, f"paused: {info.brake}", remedy)
 
 
 def _check_version(server_version: str) -> Finding:

@@ -20,6 +20,7 @@ from berth.cli.get import columns
 from berth.cli.get.columns import Column, table_of
 from berth.cli.output.printing import print_data, print_lines, print_record, print_table, to_json_dict
 from berth.cli.output.table import RollingTable, Table
+from berth.no_driver import NO_DRIVER, NO_DRIVER_NOTE
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -246,7 +247,8 @@ def _print_as_table(selection: _RowSelection, rows: list[Any], moment: datetime,
     where = _in_namespace(selection) if "namespace" in listable.selectable_by else ""
     print_table(table, f"No {selection.resource} found{where}.", headers=headers)
     if selection.resource == "runtimes" and headers and any(row.backlog.blocked for row in rows):
-        click.echo(_ON_BLOCKED_RUNS, err=True)
+        lacks_driver = any(NO_DRIVER in row.backlog.blocked for row in rows)
+        click.echo(f"note: {NO_DRIVER_NOTE}" if lacks_driver else _ON_BLOCKED_RUNS, err=True)
 
 
 def _check_names_were_found(selection: _RowSelection, rows: list[Any]) -> None:

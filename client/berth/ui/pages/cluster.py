@@ -7,6 +7,7 @@ from berth import listing
 from berth.cli.failures import skip_if_unavailable
 from berth.cli.get import columns
 from berth.errors import PermissionDeniedError
+from berth.no_driver import NO_DRIVER, NO_DRIVER_NOTE
 from berth.ui.cluster_map import POOL, Domain, Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first, page_index
@@ -53,11 +54,13 @@ async def show(source: Source, query: Query) -> Page:
     if kind == "Run" and layout.by == POOL:
         pools = await _pools_of(source, query["namespace"])
         _add_pools_without_pods(layout, pools, query)
+    lacks_driver = any(NO_DRIVER in pool.backlog.blocked for pool in pools.values())
     pages = layout.pages()
     chosen = _find_candidate(inventory, query.get("in", ""), query.get("name"))
     values: dict[str, Any] = {
         "domain": query.get("domain"),
         "inventory": inventory,
+        "notes": [NO_DRIVER_NOTE, *inventory.notes] if lacks_driver else inventory.notes,
         "map": layout,
         "pools": pools,
         "kinds": kinds,

@@ -8,6 +8,7 @@ may belong to another tenant.
 from enum import Enum, auto
 from typing import NamedTuple
 
+from berth.no_driver import NO_DRIVER
 from berth_server.api.explanation import QueuePlace
 from berth_server.api.results import Diagnosis, Fits, PendingItem, PendingState, PlanResult, Unschedulable
 from berth_server.api.verdict import VerdictCode
@@ -37,6 +38,7 @@ class FitReason(Enum):
     MEMBER_OF_GROUP = evaluation.MEMBER_OF_GROUP
     WAITING_FOR_CALLER = WAITING_FOR_CALLER
     BRAKE = "Brake"
+    DRIVER_IS_MISSING = NO_DRIVER
     BACKING_OFF = "BackingOff"
     IN_FLIGHT = "InFlight"
     PENDING_EVALUATION = "PendingEvaluation"
@@ -71,6 +73,7 @@ class ItemStatus(Frozen):
     position: QueuePlace | None = None
     brake: str = ""
     """Why the circuit breaker pauses the item's workload, or "" if it does not."""
+    why_no_driver: str = ""
     wait: Wait | None = None
     queue: QueueSource = QueueSource.OWN
 
@@ -154,6 +157,8 @@ def _reason_of_stored_item(item: Item, candidate_name: str, status: ItemStatus) 
         return ReasonText(WAITING_FOR_CALLER, f"fits, but {status.wait.message}")
     if isinstance(status.ineligibility, Member):
         return _reason_of_member(item, candidate_name, status)
+    if status.why_no_driver:
+        return ReasonText(NO_DRIVER, f"{fits}, but {status.why_no_driver}")
     if status.brake:
         return ReasonText(FitReason.BRAKE.value, f"{fits}, but placement is paused: {status.brake}")
 

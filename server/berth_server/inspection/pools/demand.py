@@ -7,6 +7,7 @@ at every Pending Run each few seconds, so it starts no cycle.
 from collections.abc import Sequence
 from typing import Final
 
+from berth.no_driver import NO_DRIVER
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import PLACED_BY, Item
@@ -31,7 +32,7 @@ class PoolDemand:
         self.unhelped: list[tuple[Item, str]] = []
         """Each Run with its reason."""
         self.tied: list[Item] = []
-        """The `unhelped` Runs that wait for a slot on the Pod of their workspace or affinity."""
+        """The `unhelped` Runs that wait for a driver, or for a slot on the Pod of their workspace or affinity."""
         self._reader = reader
         self._pending = pending
         self._largest_requests: dict[str, int] = {}
@@ -68,10 +69,16 @@ class PoolDemand:
             else:
                 self.unhelped.append((run, _REJECTED_BY_NEW_PODS))
 
+    def block_for_driver(self) -> None:
+        """Count all waiting Runs as `unhelped`, because nobody would place them on a new Pod."""
+        self.unhelped += [(run, NO_DRIVER) for run in self.waiting]
+        self.tied = self.waiting
+        self.waiting = []
+
     async def find_tied(self, pause: ShortSteps) -> None:
-        """Fill `tied`, once `unhelped` is complete."""
+        """Complete `tied`, once `unhelped` is complete."""
         runs = [run for run, reason in self.unhelped if reason in _REASONS_OF_TIES]
-        self.tied = [run async for run in pause.each(runs) if self.growth.waits_for_own_candidate(run)]
+        self.tied += [run async for run in pause.each(runs) if self.growth.waits_for_own_candidate(run)]
 
     def new_pod(self) -> Candidate:
         """Return the model of the new Pods, which can hold each waiting Run."""

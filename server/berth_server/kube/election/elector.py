@@ -103,9 +103,10 @@ class Elector:
     ) -> None:
         self.election = election
         self.address = ""
+        self.lacks_driver: Callable[[], bool] = lambda: False
         self.extender = ""
         self.tls_name = ""
-        """What this replica publishes in the Lease while it leads. `LeaseRecord` describes the three fields."""
+        """What this replica publishes in the Lease while it leads. `LeaseRecord` describes the four fields."""
         self._step_ended = asyncio.Event()
         """Set when the current or next step ends. It stays set once `run` has ended."""
         self._pause: asyncio.Future[None] | None = None
@@ -234,6 +235,7 @@ class Elector:
             address="",
             extender="",
             tls_name="",
+            lacks_driver=False,
         )
         await self._write(released, record.version)
 
@@ -272,7 +274,7 @@ class Elector:
         # Without a version, the write creates the Lease.
         version = "" if election.is_lease_missing or election.record is None else election.record.version
         election.record_proposal(proposal, self._clock.monotonic())
-        published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
+        published = replace(proposal, extender=self.extender, tls_name=self.tls_name, lacks_driver=self.lacks_driver())
         stored = await self._write(published, version)
         election.record_lease(stored, self._clock.monotonic())
 

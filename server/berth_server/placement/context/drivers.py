@@ -1,4 +1,4 @@
-"""Lets one driver decide at a time, so that several drivers keep the order of the queue.
+"""Knows whether a driver works, and lets one decide at a time, so that several keep the order of the queue.
 
 The queue relies on entries being decided in the order of their Pops. A driver sees to that for its own entries, but
 two drivers would race: one has popped 32 urgent Runs, the other 32 ordinary Runs, and each gets half of the free slots.
@@ -7,12 +7,50 @@ So a Pop waits while another driver has undecided attempts. Binds still overlap.
 A driver is a connection, or "" for the built-in driver. Times are monotonic seconds.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
 
 import msgspec
 
+from berth.no_driver import DRIVER_IS_MISSING
+from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS
+
+MISSING_SECONDS: Final = 30.0
+"""A driver that restarts, or looks for a new leader, is back within this time."""
+
+
+class DriverPresence:
+    """Knows whether the drivers of other processes have gone. The built-in driver cannot go without the server."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._open_calls = 0
+        self._heard_at: float | None = None
+        """None as long as no such driver is expected."""
+
+    def expect(self) -> None:
+        """Give a driver MISSING_SECONDS from now to call."""
+        self._heard_at = self._clock.monotonic()
+
+    @contextmanager
+    def calling(self, driver: str) -> Iterator[None]:
+        """Count a driver as present during its call. An idle driver waits inside Pop."""
+        self._open_calls += 1
+        try:
+            yield
+        finally:
+            self._open_calls -= 1
+            if driver or self._heard_at is not None:
+                self.expect()
+
+    def why_missing(self) -> str:
+        """Return a clause if no driver works, or else ""."""
+        if self._heard_at is None or self._open_calls:
+            return ""
+        return DRIVER_IS_MISSING if self._clock.monotonic() - self._heard_at >= MISSING_SECONDS else ""
 
 
 class DecidingDriver(Mutable):

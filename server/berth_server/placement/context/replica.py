@@ -56,7 +56,7 @@ class Replica:
                 Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
             )
         if self.displaced_by:
-            return PlacementError(Reason.NOT_LEADER, f"{self.displaced_by}.")
+            return PlacementError(Reason.NOT_LEADER, f"{self.displaced_by}.", metadata={"leader": "OtherScheduler"})
         leader = f"the leader at {self.address}" if self.address else "the leader"
         known = {"leader_address": self.address, "leader_tls_name": self.tls_name}
         return PlacementError(
