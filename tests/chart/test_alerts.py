@@ -39,6 +39,13 @@ NO_BINDS: Final = {'kruntimes_scheduler_sync_total{result="scheduled"}': "0+60x3
 SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}'
 
 
+def team_waits(oldest, below_share):
+    return {
+        "berth_pool_team_oldest_wait_seconds": oldest,
+        "berth_pool_team_wait_below_share_seconds": below_share,
+    }
+
+
 def group_decisions(quick):
     buckets = {"0.25": quick, "1.0": "0+20x60", "+Inf": "0+20x60"}
     name = "berth_scheduling_cycle_duration_seconds_bucket"
@@ -126,6 +133,11 @@ def group_decisions(quick):
             id="a Run stays unclaimed",
         ),
         pytest.param({"berth_oldest_unclaimed_run_seconds": "90x60"}, set(), id="Runs are rescued"),
+        pytest.param(team_waits("0x48 0+60x11", "0x48 0+60x11"), {"BerthTeamWaitsLong"}, id="a build behind a matrix"),
+        pytest.param(team_waits("0+60x60", "0x60"), set(), id="a matrix behind itself"),
+        pytest.param(team_waits("0+60x60", "0x57 3480+60x2"), set(), id="a matrix that is briefly below its share"),
+        pytest.param(team_waits("0x55 0+60x4", "0x55 0+60x4"), set(), id="a short wait of a team"),
+        pytest.param(team_waits("0+60x57 0x2", "0+60x57 0x2"), set(), id="the build has started"),
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Berth has items in its queue but makes no scheduling attempts.
-          description: Check that a driver is connected, if the server runs none itself. `berth doctor` checks the server.
+          description: "`berth doctor` says whether the driver is missing. If so, check the driver's Pods and their logs."
           runbook: docs/tasks/alerts.md#berthstandsstill
       - alert: BerthBindsNothing
         # A key leaves its reason during each retry, so one scrape may not show it.
@@ -163,6 +163,15 @@ groups:
             `berth why -A` says what the Runs lack, and how many more Runtime Pods would start them. With
             kinds.run.poolMetrics, the labels name the runtime.
           runbook: docs/tasks/alerts.md#berthrunswaitlong
+      - alert: BerthTeamWaitsLong
+        # The gauge is 0 for a team that queues behind its own Runs.
+        expr: max by (runtime_namespace, runtime, team) (berth_pool_team_wait_below_share_seconds{job="berth-metrics",namespace="berth"}) > 300
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: A team has been waiting for over five minutes, and holds less than its share of a runtime.
+          description: The labels name the team and the runtime. `berth describe runtime/NAME` shows which teams hold its slots.
+          runbook: docs/tasks/alerts.md#berthteamwaitslong
       - alert: BerthPodStaysPaused
         # In a quiet pool a pause lapses after ten minutes, and the next failure renews it.
         expr: max(max_over_time(berth_paused_runtime_pods{job="berth-metrics",namespace="berth"}[5m])) > 0

@@ -50,10 +50,15 @@ MAX_TEAMS: Final = 20
 OTHER_TEAMS: Final = "(other)"
 """No label of Kubernetes can have this value."""
 IDLE_TEAM_SECONDS: Final = 6 * 3600.0
+EMPTY_SERIES_SECONDS: Final = 60.0
+"""How long a team's new series stays at 0. `rate` misses whatever a series has in its first scrape."""
+TENANT_LABEL: Final = "runtime_namespace"
+"""Every series that names a tenant has this label. Prometheus uses `namespace` for the Pod that it scrapes."""
 
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 ObserveCall = Callable[[str, float], None]
 _K = TypeVar("_K")
+_Labels = TypeVar("_Labels", bound=tuple[str, ...])
 _M = TypeVar("_M", bound="MetricWrapperBase")
 
 
@@ -83,50 +88,72 @@ class _Series(Mapping[_K, _M]):
 
 
 class _PoolGauge:
-    """A gauge with a series for each (namespace, runtime) that was set last."""
+    """A gauge with a series for each (namespace, runtime), or (namespace, runtime, team), that was set last."""
 
     def __init__(self, family: Gauge) -> None:
         self._family = family
-        self._pools: set[tuple[str, str]] = set()
+        self._labels: set[tuple[str, ...]] = set()
 
-    def set_all(self, values: Mapping[tuple[str, str], float]) -> None:
+    def set_all(self, values: Mapping[_Labels, float]) -> None:
         """Set these series, and remove the others."""
-        for pool in self._pools - values.keys():
-            self._family.remove(*pool)
-        for pool, value in values.items():
-            self._family.labels(*pool).set(value)
-        self._pools = set(values)
+        for labels in self._labels.difference(values):
+            self._family.remove(*labels)
+        for labels, value in values.items():
+            self._family.labels(*labels).set(value)
+        self._labels = set(values)
 
 
 class _TeamHistogram:
-    """A histogram with a series for each (namespace, runtime, team) that was observed lately, within fixed limits.
+    """A histogram with a series for each (namespace, runtime, team) that was seen lately, within fixed limits.
 
     A newcomer displaces nobody, so a flood of labels neither resets the series of real teams nor fills Prometheus.
+    Times are monotonic.
     """
 
     def __init__(self, family: Histogram) -> None:
         self.max_pools = 0
         self._family = family
-        self._observed_at: dict[tuple[str, str], dict[str, float]] = {}
+        self._seen_at: dict[tuple[str, str], dict[str, float]] = {}
+        self._held_back: dict[tuple[str, str, str], tuple[float, list[float]]] = {}
+        """For each new series, when it was created, and the values that it does not show yet."""
 
-    def observe(self, pool: tuple[str, str], team: str, seconds: float, now: float) -> None:
-        """Record one value, unless the pool is beyond the limit. `now` is a monotonic time."""
-        if pool not in self._observed_at and len(self._observed_at) >= self.max_pools:
-            return
-        teams = self._observed_at.setdefault(pool, {})
+    def admit(self, pool: tuple[str, str], team: str, now: float) -> tuple[str, str, str] | None:
+        """Return the labels under which a team is reported, or None if the pool is beyond the limit."""
+        if pool not in self._seen_at and len(self._seen_at) >= self.max_pools:
+            return None
+        teams = self._seen_at.setdefault(pool, {})
         if team not in teams and len(teams.keys() - {OTHER_TEAMS}) >= MAX_TEAMS:
             team = OTHER_TEAMS
+        labels = (*pool, team)
+        if team not in teams:
+            self._family.labels(*labels)
+            self._held_back[labels] = now, []
         teams[team] = now
-        self._family.labels(*pool, team).observe(seconds)
+        return labels
 
-    def remove_idle(self, now: float) -> None:
-        """Free the places of teams and pools that have had no value for long."""
-        for pool, teams in list(self._observed_at.items()):
+    def observe(self, pool: tuple[str, str], team: str, seconds: float, now: float) -> None:
+        """Record one value, unless the pool is beyond the limit."""
+        labels = self.admit(pool, team, now)
+        if labels in self._held_back:
+            _created_at, values = self._held_back[labels]
+            values.append(seconds)
+        elif labels is not None:
+            self._family.labels(*labels).observe(seconds)
+
+    def catch_up(self, now: float) -> None:
+        """Show the values that were held back, and free the places of teams and pools that have long been idle."""
+        for labels, (created_at, values) in list(self._held_back.items()):
+            if now - created_at >= EMPTY_SERIES_SECONDS:
+                del self._held_back[labels]
+                for seconds in values:
+                    self._family.labels(*labels).observe(seconds)
+
+        for pool, teams in list(self._seen_at.items()):
             for team in [team for team, then in teams.items() if now - then > IDLE_TEAM_SECONDS]:
                 del teams[team]
                 self._family.remove(*pool, team)
             if not teams:
-                del self._observed_at[pool]
+                del self._seen_at[pool]
 
 
 class _NoMetric:
@@ -397,9 +424,8 @@ class Metrics:
     def _add_pools(self) -> None:
         self.pool_gauges: list[_PoolGauge] = []
 
-        def gauge(name: str, text: str) -> _PoolGauge:
-            # Prometheus gives each series the label `namespace` of the Pod that it scrapes.
-            self.pool_gauges.append(_PoolGauge(self._new_gauge(name, text, ["runtime_namespace", "runtime"])))
+        def gauge(name: str, text: str, *more_labels: str) -> _PoolGauge:
+            self.pool_gauges.append(_PoolGauge(self._new_gauge(name, text, [TENANT_LABEL, "runtime", *more_labels])))
             return self.pool_gauges[-1]
 
         self.pool_slots = gauge("berth_pool_slots", "Slots of a runtime's available Runtime Pods.")
@@ -429,10 +455,21 @@ class Metrics:
         self.pool_oldest_wait = gauge(
             "berth_pool_oldest_wait_seconds", "Seconds since the oldest waiting Run of a runtime was created, or 0."
         )
+        self.team_used_slots = gauge("berth_pool_team_used_slots", "Slots of a runtime that a team's Runs use.", "team")
+        self.team_oldest_wait = gauge(
+            "berth_pool_team_oldest_wait_seconds",
+            "Seconds since a team's oldest waiting Run was created, or 0.",
+            "team",
+        )
+        self.team_wait_below_share = gauge(
+            "berth_pool_team_wait_below_share_seconds",
+            "The oldest wait of a team that holds less than an equal share while another team holds more, or 0.",
+            "team",
+        )
         waits = self._new_histogram(
             "berth_pool_wait_seconds",
             "Time until a task, a session or the first step of a job was assigned, in seconds, by runtime and team.",
-            ["runtime_namespace", "runtime", "team"],
+            [TENANT_LABEL, "runtime", "team"],
             buckets=WAIT_BUCKETS,
         )
         self.pool_waits = _TeamHistogram(waits)

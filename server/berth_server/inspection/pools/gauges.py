@@ -1,12 +1,13 @@
 """Updates the gauges that show which pool of Runtime Pods is short, and by how much."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
 from berth_server.api.runtimes import RuntimeSummary
 from berth_server.inspection.gauges import PERIOD_SECONDS
-from berth_server.inspection.pools.survey import PoolSurvey
+from berth_server.inspection.pools.survey import PoolSurvey, largest_fraction
 from berth_server.objects.item import SLOTS
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
@@ -32,15 +33,16 @@ async def keep_current(service: PlacementService, max_pools: int, log: Log) -> N
 async def refresh(service: PlacementService, max_pools: int) -> None:
     """Report at most `max_pools` pools, the longest wait first. Only the leader does, which has the reservations."""
     service.metrics.pool_waits.max_pools = max_pools
-    service.metrics.pool_waits.remove_idle(service.clock.monotonic())
+    service.metrics.pool_waits.catch_up(service.clock.monotonic())
 
     pools = []
     if service.reader.replica.leader:
-        survey = PoolSurvey(service, service.reader.now())
+        survey = PoolSurvey(service, service.reader.now(), max_shares=None)
         pools = await survey.summarize(sorted(await survey.find_pools()))
     pools.sort(key=lambda pool: -pool.backlog.oldest_wait if pool.backlog else 0)
     shown = {(pool.namespace, pool.name): pool for pool in pools[:max_pools]}
     _export(shown, service.metrics)
+    _export_teams(shown, service.metrics, service.clock.monotonic())
     service.metrics.pools_omitted.set(len(pools) - len(shown))
 
 
@@ -59,3 +61,34 @@ def _export(shown: Mapping[tuple[str, str], RuntimeSummary], metrics: Metrics) -
     metrics.pool_wanted.set_all(wanted)
     metrics.pool_busy.set_all({labels: pool.busy_pods for labels, pool in shown.items()})
     metrics.pool_empty.set_all({labels: pool.empty_pods for labels, pool in shown.items()})
+
+
+def _export_teams(shown: Mapping[tuple[str, str], RuntimeSummary], metrics: Metrics, now: float) -> None:
+    """The teams beyond the histogram's limit have the same labels, and so are counted together."""
+    used = Counter[tuple[str, str, str]]()
+    oldest_wait: dict[tuple[str, str, str], float] = {}
+    wait_below_share: dict[tuple[str, str, str], float] = {}
+    for key, pool in shown.items():
+        below_share = _teams_below_share(pool)
+        for team in pool.shares:
+            if labels := metrics.pool_waits.admit(key, team.name, now):
+                unfair_wait = team.oldest_wait if team.name in below_share else 0
+                used[labels] += team.used.get(SLOTS, 0)
+                oldest_wait[labels] = max(team.oldest_wait, oldest_wait.get(labels, 0))
+                wait_below_share[labels] = max(unfair_wait, wait_below_share.get(labels, 0))
+    metrics.team_used_slots.set_all(used)
+    metrics.team_oldest_wait.set_all(oldest_wait)
+    metrics.team_wait_below_share.set_all(wait_below_share)
+
+
+def _teams_below_share(pool: RuntimeSummary) -> set[str]:
+    """As in the queue, a team's largest fraction of any resource counts: one with all GPUs waits only for itself."""
+    capacity = {name: total for name, (total, _used) in pool.resources.items()}
+    held = {team.name: largest_fraction(team.used, capacity) for team in pool.shares if team.placed or team.waiting}
+    slots = capacity.get(SLOTS)
+    if not held or not slots:
+        return set()
+    # Slots cannot be divided, so 5 of 16 are a full share among three teams.
+    share = max(slots // len(held), 1) / slots
+    limit = min(share, max(held.values()))
+    return {name for name, fraction in held.items() if fraction < limit}
