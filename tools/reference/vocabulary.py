@@ -76,7 +76,7 @@ def metrics() -> Iterator[str]:
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
     for gauge in built.pool_gauges:
-        gauge.set_all({("", ""): 0})
+        gauge.set_all({("",) * gauge.label_count: 0})
     yield "[Observability](../reference/observability.md#metrics) explains how to scrape and read them."
     rows = (
         [code(each.name + ("_total" if each.type == "counter" else "")), each.type, each.documentation, _labels(each)]

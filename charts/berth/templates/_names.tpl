@@ -99,3 +99,11 @@ true
 {{- fail "metrics.renderMode: the cluster does not serve monitoring.coreos.com/v1: install the Prometheus Operator" -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The Secret that the chart creates for the metrics that name tenants. Empty if it needs none. */}}
+{{- define "berth.namesTokenSecret" -}}
+{{- $pools := dig "kinds" "run" "poolMetrics" .Values.kinds.run.poolMetrics (.Values.config | default dict) -}}
+{{- if and $pools .Values.metrics.enabled (not .Values.metrics.tokenSecretName) (not .Values.metrics.publicNames) -}}
+{{ include "berth.fullname" . }}-metrics-token
+{{- end -}}
+{{- end -}}

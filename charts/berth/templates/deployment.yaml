@@ -123,7 +123,7 @@ spec:
             {{- if $extender }}
             - {name: extender-ca, mountPath: /etc/berth/extender, readOnly: true}
             {{- end }}
-            {{- if .Values.metrics.tokenSecretName }}
+            {{- if or .Values.metrics.tokenSecretName (include "berth.namesTokenSecret" .) }}
             - {name: metrics-token, mountPath: /etc/berth/metrics, readOnly: true}
             {{- end }}
             {{- if .Values.socket.enabled }}
@@ -149,6 +149,11 @@ spec:
         {{- with .Values.metrics.tokenSecretName }}
         - name: metrics-token
           secret: {secretName: {{ . }}, defaultMode: {{ $secretMode }}}
+        {{- end }}
+        {{- with include "berth.namesTokenSecret" . }}
+        # Without this Secret, Berth still schedules, and shows nobody the names.
+        - name: metrics-token
+          secret: {secretName: {{ . }}, defaultMode: {{ $secretMode }}, optional: true}
         {{- end }}
         {{- if .Values.socket.enabled }}
         - {name: socket, emptyDir: {}}

@@ -26,7 +26,7 @@ spec:
         serverName: {{ printf "%s.%s.svc" (include "berth.fullname" .) (include "berth.namespace" .) }}
         ca: {secret: {name: {{ include "berth.tlsSecret" . }}, key: ca.crt}}
       {{- end }}
-      {{- with .Values.metrics.tokenSecretName }}
+      {{- with .Values.metrics.tokenSecretName | default (include "berth.namesTokenSecret" .) }}
       authorization: {credentials: {name: {{ . }}, key: token}}
       {{- end }}
       {{- with .Values.metrics.serviceMonitor.relabelings }}

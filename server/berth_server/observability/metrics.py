@@ -90,7 +90,8 @@ class _Series(Mapping[_K, _M]):
 class _PoolGauge:
     """A gauge with a series for each (namespace, runtime), or (namespace, runtime, team), that was set last."""
 
-    def __init__(self, family: Gauge) -> None:
+    def __init__(self, family: Gauge, label_count: int) -> None:
+        self.label_count = label_count
         self._family = family
         self._labels: set[tuple[str, ...]] = set()
 
@@ -425,7 +426,8 @@ class Metrics:
         self.pool_gauges: list[_PoolGauge] = []
 
         def gauge(name: str, text: str, *more_labels: str) -> _PoolGauge:
-            self.pool_gauges.append(_PoolGauge(self._new_gauge(name, text, [TENANT_LABEL, "runtime", *more_labels])))
+            labels = [TENANT_LABEL, "runtime", *more_labels]
+            self.pool_gauges.append(_PoolGauge(self._new_gauge(name, text, labels), len(labels)))
             return self.pool_gauges[-1]
 
         self.pool_slots = gauge("berth_pool_slots", "Slots of a runtime's available Runtime Pods.")

@@ -5,18 +5,21 @@ The file is read at each scrape, so the token can be rotated at any time.
 """
 
 import hmac
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from aiohttp import web
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.aiohttp import make_aiohttp_handler
+from prometheus_client.registry import Collector
 
 from berth.loop_thread import LoopThread
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.tls_files import TlsFiles
+from berth_server.observability.metrics import TENANT_LABEL
 from berth_server.web.listener import AddressError, HttpListenError, Listener, token_in
 
 MAX_CONNECTIONS: Final = 64
@@ -38,7 +41,12 @@ class Exposition:
 
 
 def serve_metrics(
-    registry: CollectorRegistry, address: TcpAddress, *, token_file: Path | None = None, tls: TlsFiles | None = None
+    registry: CollectorRegistry,
+    address: TcpAddress,
+    *,
+    token_file: Path | None = None,
+    names_token_file: Path | None = None,
+    tls: TlsFiles | None = None,
 ) -> Exposition:
     """Serve `registry` on http(s)://host:port/metrics. Raises HttpListenError.
 
@@ -46,15 +54,24 @@ def serve_metrics(
     each use. While the token file is unreadable, all scrapes are rejected. While the certificate is unreadable, the
     previous certificate stays in use.
 
+    Without a `token_file`, `names_token_file` guards only the series that name tenants. That file may appear after the
+    start, because the cluster fills the chart's Secret.
+
     The host `::` means every IPv6 and IPv4 address. On a machine without IPv6, it means every IPv4 address.
     """
     if token_file is not None:
         token_in(token_file, "the metrics token")  # a missing token must fail at the start, and not at the first scrape
+    anonymous = CollectorRegistry(auto_describe=True)
+    anonymous.register(_WithoutTenants(registry))
     expose = make_aiohttp_handler(registry)
+    expose_anonymous = make_aiohttp_handler(anonymous)
+    guarding_file = token_file or names_token_file
 
     async def handle(request: Any) -> web.StreamResponse:
-        if token_file is None or _is_authorized(request.headers.get("Authorization", ""), token_file):
+        if guarding_file is None or _is_authorized(request.headers.get("Authorization", ""), guarding_file):
             return await expose(request)
+        if token_file is None:
+            return await expose_anonymous(request)
         return web.Response(status=401, headers={"WWW-Authenticate": "Bearer"}, text=_REFUSED)
 
     async def listen() -> Listener:
@@ -71,6 +88,18 @@ def serve_metrics(
             raise AddressError(f"{error}; {fix}") from None
         on_error.pop_all()
     return Exposition(listener.address.port, listener, thread)
+
+
+class _WithoutTenants(Collector):
+    """The metrics of a registry that name no tenant."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._registry = registry
+
+    def collect(self) -> Iterator[Metric]:
+        for metric in self._registry.collect():
+            if not any(TENANT_LABEL in sample.labels for sample in metric.samples):
+                yield metric
 
 
 def _is_authorized(authorization_header: str, token_file: Path) -> bool:

@@ -5,7 +5,7 @@ import socket
 import ssl
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from urllib.error import HTTPError, URLError
 
@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.tls_files import TlsFiles
+from berth_server.observability.metrics import Metrics
 from berth_server.web.exposition import MAX_CONNECTIONS, serve_metrics
 from berth_server.web.listener import HttpListenError
 
@@ -205,3 +206,34 @@ def _trusting(servers: trustme.CA, callers: trustme.CA | None) -> ssl.SSLContext
     if callers is not None:
         callers.issue_cert("prometheus@example.com").configure_cert(context)
     return context
+
+
+@pytest.mark.parametrize(
+    ("files", "sent", "want_status", "want_names"),
+    [
+        pytest.param({"names_token_file": "names"}, "names", 200, True, id="with the token"),
+        pytest.param({"names_token_file": "names"}, "", 200, False, id="without one"),
+        pytest.param({"names_token_file": "names"}, "other", 200, False, id="with another"),
+        pytest.param({"names_token_file": "missing"}, "missing", 200, False, id="before the Secret is filled"),
+        pytest.param(
+            {"names_token_file": "names", "token_file": "all"}, "names", 401, False, id="the user's token rules"
+        ),
+        pytest.param({"names_token_file": "names", "token_file": "all"}, "all", 200, True, id="and opens everything"),
+        pytest.param({}, "", 200, True, id="no token is set"),
+    ],
+)
+@pytest.mark.parametrize("query", ["", "?name[]=berth_leader&name[]=berth_pool_slots"], ids=["all", "by name"])
+def test_who_gets_the_names_of_tenants(tmp_path, files, sent, query, want_status, want_names):
+    for name in ("names", "all"):
+        (tmp_path / name).write_text(name)
+    registry = CollectorRegistry()
+    metrics = Metrics(registry)
+    paths = {option: tmp_path / name for option, name in files.items()}
+    with closing(serve_metrics(registry, TcpAddress("127.0.0.1", 0), **paths)) as exposition:
+        metrics.pool_slots.set_all({("tenant", "py"): 1})
+        metrics.team_used_slots.set_all({("tenant", "py", "pay"): 1})
+        metrics.pool_waits.max_pools = 1
+        metrics.pool_waits.observe(("tenant", "py"), "pay", 1, now=0)
+        status, text = scrape(f"http://127.0.0.1:{exposition.port}/metrics{query}", sent and f"Bearer {sent}")
+    assert (status, '"tenant"' in str(text)) == (want_status, want_names)
+    assert ("berth_leader 0" in str(text)) is (status == 200)
