@@ -2377,7 +2377,9 @@ type PendingItem struct {
 	Share string `protobuf:"bytes,15,opt,name=share,proto3" json:"share,omitempty"`
 	// What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (its
 	// own team uses 95% of the pool's slots, the other 5%)". Empty if nothing does.
-	Behind        string `protobuf:"bytes,16,opt,name=behind,proto3" json:"behind,omitempty"`
+	Behind string `protobuf:"bytes,16,opt,name=behind,proto3" json:"behind,omitempty"`
+	// For a step of a Workflow, a text such as "job build of WorkflowRun/ci".
+	Job           string `protobuf:"bytes,17,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2520,6 +2522,13 @@ func (x *PendingItem) GetShare() string {
 func (x *PendingItem) GetBehind() string {
 	if x != nil {
 		return x.Behind
+	}
+	return ""
+}
+
+func (x *PendingItem) GetJob() string {
+	if x != nil {
+		return x.Job
 	}
 	return ""
 }
@@ -4592,7 +4601,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12%\n" +
 	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\x12)\n" +
-	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\xc0\x04\n" +
+	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\xd2\x04\n" +
 	"\vPendingItem\x12'\n" +
 	"\x04item\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.berth.v1.PendingStateR\x05state\x12\x1a\n" +
@@ -4613,7 +4622,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"wait_until\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\twaitUntil\x12\x1a\n" +
 	"\bpriority\x18\x0e \x01(\x05R\bpriority\x12\x14\n" +
 	"\x05share\x18\x0f \x01(\tR\x05share\x12\x16\n" +
-	"\x06behind\x18\x10 \x01(\tR\x06behind\"j\n" +
+	"\x06behind\x18\x10 \x01(\tR\x06behind\x12\x10\n" +
+	"\x03job\x18\x11 \x01(\tR\x03job\"j\n" +
 	"\x13ListPendingResponse\x12+\n" +
 	"\x05items\x18\x01 \x03(\v2\x15.berth.v1.PendingItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x80\x01\n" +

@@ -1459,6 +1459,7 @@ class PendingItem(_message.Message):
     PRIORITY_FIELD_NUMBER: _builtins.int
     SHARE_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
+    JOB_FIELD_NUMBER: _builtins.int
     state: Global___PendingState.ValueType
     """The part of the queue that the entry is in."""
     position: _builtins.int
@@ -1483,6 +1484,8 @@ class PendingItem(_message.Message):
     """What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (its
     own team uses 95% of the pool's slots, the other 5%)". Empty if nothing does.
     """
+    job: _builtins.str
+    """For a step of a Workflow, a text such as "job build of WorkflowRun/ci"."""
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey:
         """The item, or the root of a tree of groups."""
@@ -1522,10 +1525,11 @@ class PendingItem(_message.Message):
         priority: _builtins.int = ...,
         share: _builtins.str = ...,
         behind: _builtins.str = ...,
+        job: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backoff_left", b"backoff_left", "item", b"item", "not_before", b"not_before", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "behind", b"behind", "errors", b"errors", "item", b"item", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "priority", b"priority", "reasons", b"reasons", "share", b"share", "state", b"state", "wait_reason", b"wait_reason", "wait_until", b"wait_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "behind", b"behind", "errors", b"errors", "item", b"item", "job", b"job", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "priority", b"priority", "reasons", b"reasons", "share", b"share", "state", b"state", "wait_reason", b"wait_reason", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -53,7 +53,7 @@ class WorkflowJob:
 
 @read_only
 class Workflow:
-    """A WorkflowRun as last observed. Of one that has ended, only that fact is kept."""
+    """A WorkflowRun as last observed. Of one that has ended, only its outcome is kept."""
 
     jobs: Mapping[str, WorkflowJob] = field(default_factory=dict, metadata=PSEUDONYM)
     """The unfinished jobs, by their keys."""
@@ -64,6 +64,11 @@ class Workflow:
     caller_uid: str = ""
     labels: Mapping[str, str] = field(default_factory=dict, metadata=OMITTED)
     """Those that its steps inherit."""
+    outcome: str = ""
+    """How it has ended, such as `Failed` or `being cancelled`."""
+    message: str = field(default="", metadata=OMITTED)
+    called: tuple[str, ...] = ()
+    """Once it has ended: the names of the WorkflowRuns that its jobs have called."""
 
 
 def progress(job: WorkflowJob | None, step: str = "", phase: str = "", *, was_assigned: bool = False) -> Progress:
@@ -108,6 +113,12 @@ def job_in(workflow: Related | None, key: str) -> WorkflowJob | None:
 def job_of(run: Item, related: Mapping[RelatedKey, Related]) -> WorkflowJob | None:
     """Return the unfinished job of which the Run is a step, if there is one."""
     return job_in(related.get(workflow_key(run)), run.job) if run.job else None
+
+
+def has_next_step(run: Item, related: Mapping[RelatedKey, Related]) -> bool:
+    """Whether the Run is a step after which its job goes on."""
+    job = job_of(run, related)
+    return job is not None and job.position(run.step) < len(job.steps) - 1
 
 
 def workflow_uid(job_key: str) -> str:

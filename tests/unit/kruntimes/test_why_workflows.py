@@ -10,9 +10,10 @@ from berth_server.inspection.explain import causes
 from berth_server.inspection.remedies import backlog, runs
 from testkit.builders import runtime_pod, step_of_job, workflow_awaiting
 from testkit.cli import Terminal
+from testkit.explaining.asking import explain
 from testkit.fakes.rights import Granting
 from testkit.harness import Harness
-from testkit.kruntimes.manifests import call, function, job, task, workflow, workflow_run
+from testkit.kruntimes.manifests import call, function, job, session, task, workflow, workflow_run
 from testkit.kruntimes.virtual import virtual_cluster
 from testkit.kruntimes.workflows import run_name
 from testkit.rpc.served_harness import connected
@@ -71,7 +72,7 @@ async def create(cluster, *manifests):
             ["In progress: a."],
             id="a similar name is no call",
         ),
-        pytest.param([workflow_run("ci", a=job(1))], "ended or cancelled", [], id="finished"),
+        pytest.param([workflow_run("ci", a=job(1))], "Succeeded", [], id="finished"),
     ],
 )
 async def test_why_says_what_each_job_does(manifests, want_summary, want_facts):
@@ -138,6 +139,11 @@ async def test_first_and_later_steps_have_two_causes_which_are_each_given_once()
     [
         pytest.param("why run/{}", "It is step s0 of job build of WorkflowRun/ci.", id="why"),
         pytest.param("describe run/{}", "WorkflowRun: ci Job: build Step: s0", id="describe"),
+        pytest.param("get runs", "job build of WorkflowRun/ci;", id="the list of Runs"),
+        pytest.param("get pending", "job build of WorkflowRun/ci;", id="the queue"),
+        pytest.param("why wfr/ci", "Waiting for a slot: build.", id="short name"),
+        pytest.param("why wfr ci", "Waiting for a slot: build.", id="short name and a space"),
+        pytest.param("why wfr/other", "there is no WorkflowRun other in namespace ns.", id="a wrong name"),
         pytest.param("why -A", "ns: workflowrun/ci (1 Run)", id="overview"),
     ],
 )
@@ -213,3 +219,87 @@ async def test_that_limit_spares_other_runs(monkeypatch):
     async with virtual_cluster(pods=1, slots=1) as cluster:
         await create(cluster, BUSY, task("a", "sleep 9"), function("b"), workflow_run("ci", build=job(9)))
         assert "3 more Runtime Pods like" in await berth(cluster, "why workflowrun/ci")
+
+
+HISTORY = "`berth history workflowrun/ci -n ns` shows where the time went."
+FAILS = job(1) | {"steps": [{"name": "s0", "run": "exit 1"}]}
+
+
+@pytest.mark.parametrize(
+    ("manifests", "want_summary", "want_facts"),
+    [
+        pytest.param(
+            [workflow_run("ci", a=job(1, 1), b=job(1, needs=["a"]))],
+            "Succeeded",
+            ["The longest wait for slots was 1m38s, of job a.", HISTORY],
+            id="a long wait",
+        ),
+        pytest.param(
+            [workflow("inner", apply=job(1)), workflow_run("ci", deploy=call("inner"))],
+            "Succeeded",
+            ["The longest wait for slots was 1m37s, of job apply.", HISTORY],
+            id="in a called Workflow",
+        ),
+        pytest.param(
+            [workflow_run("ci", a=FAILS)],
+            "Failed",
+            ["Failed: a (step s0).", "The longest wait for slots was 1m38s, of job a.", HISTORY],
+            id="a failure",
+        ),
+    ],
+)
+async def test_why_says_how_a_workflow_has_ended(manifests, want_summary, want_facts):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, BUSY, *manifests)
+        await cluster.run_for(120)
+        answer = await why(cluster)
+    assert (answer.workflow.summary, answer.workflow.facts) == (want_summary, want_facts)
+
+
+@pytest.mark.parametrize(
+    ("status", "want"),
+    [
+        pytest.param(
+            {"phase": "Failed", "message": "job a needs itself"},
+            "workflowrun/ci: rejected by kruntimes\n  Its status says: job a needs itself\n",
+            id="rejected",
+        ),
+        pytest.param({"phase": "Cancelled"}, "workflowrun/ci: Cancelled\n", id="cancelled"),
+        pytest.param({}, "workflowrun/ci: waiting for kruntimes to update its status\n", id="not seen yet"),
+    ],
+)
+async def test_a_workflow_without_runs(status, want):
+    harness = await Harness(workflow_awaiting("s0") | {"status": status}).start()
+    async with connected(harness) as client:
+        assert (await Terminal(client.target)("why", "wfr/ci")).output == want
+
+
+END_OF_JOB = "the end of job a of WorkflowRun/first on p1"
+END_OF_RUN = "the end of 1 Run on p1"
+
+
+@pytest.mark.parametrize(
+    ("steps", "waiting", "want_remedy"),
+    [
+        pytest.param((5, 30), workflow_run("second", b=job(99)), END_OF_JOB, id="a job"),
+        pytest.param((5, 30), session("second"), END_OF_JOB, id="a session"),
+        pytest.param((5, 30), function("second"), END_OF_JOB, id="a function"),
+        pytest.param((5, 30), task("second", "sleep 99"), END_OF_RUN, id="a task may go between two steps"),
+        pytest.param((5,), workflow_run("second", b=job(99)), END_OF_RUN, id="the last step"),
+    ],
+)
+async def test_the_run_starts_when_the_remedy_says(steps, waiting, want_remedy):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await create(cluster, workflow_run("first", a=job(*steps)), waiting)
+        (name,) = (name for name, phase in cluster.kruntimes.phases().items() if phase == "Pending")
+        assert want_remedy in (await explain(cluster.berth, name)).would_fit_if
+        await cluster.run_for(10)
+        assert (cluster.kruntimes.phases()[name] == "Pending") is (want_remedy == END_OF_JOB)
+        await cluster.run_for(40)
+        assert cluster.kruntimes.phases()[name] != "Pending"
+
+
+async def test_the_remedy_for_an_idle_kept_slot_is_the_end_of_its_job():
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await keep_a_slot(cluster)
+        assert "the end of job build of WorkflowRun/ci on p1" in (await explain(cluster.berth, "other")).would_fit_if

@@ -201,7 +201,14 @@ def _attempts_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
 
 
 def _pending_message_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    return f"behind {row.behind}; {row.message}".removesuffix("; ") if row.behind else row.message
+    behind = row.behind and f"behind {row.behind}"
+    return "; ".join(filter(None, (row.job, behind, row.message)))
+
+
+def _run_message_cell(row: "inspection_pb.RunSummary", now: datetime) -> str:
+    """Begin with the job, because kruntimes names a step's Run by a hash."""
+    job = row.job and f"job {row.job} of WorkflowRun/{row.workflow_run}"
+    return "; ".join(filter(None, (job, _message_cell(row, now))))
 
 
 def _is_queued(row: "inspection_pb.PendingItem") -> bool:
@@ -223,7 +230,7 @@ RUNS: Final = (
     Column.of("ATTEMPT", "attempt", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests), wide=True),
     _UID,
-    Column("MESSAGE", _message_cell),
+    Column("MESSAGE", _run_message_cell),
 )
 PODS: Final = (
     Column.of("NAMESPACE", "key.namespace"),

@@ -36,7 +36,7 @@ _WORKLOADS: Final = (
     _WorkloadKind("PyTorchJob"),
     _WorkloadKind("TFJob"),
     _WorkloadKind("MPIJob"),
-    _WorkloadKind("WorkflowRun"),
+    _WorkloadKind("WorkflowRun", short_name="wfr"),
     _WorkloadKind("Workload", is_tentative=True),
     _WorkloadKind("RayJob", is_tentative=True),
     _WorkloadKind("RayService", is_tentative=True),

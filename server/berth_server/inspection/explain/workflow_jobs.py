@@ -3,19 +3,22 @@
 The jobs of a called Workflow are named after the job that calls it, as in `deploy/apply`.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from berth.commands import command
+from berth.durations import span
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, WorkloadState
+from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.jobs import WORKFLOW_RUN, Progress, WorkflowJob, job_name, progress
 from berth_server.objects.plural import counted, joined
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.truncation import truncate_middle
-from berth_server.state.cluster import ClusterState
+from berth_server.placement.service import PlacementService
 
 _IN_PROGRESS: Final = "in progress"
 _NEEDS_SLOT: Final = "waiting for a slot"
@@ -28,8 +31,9 @@ _MAX_PATH_BYTES: Final = 512
 class WorkflowJobs:
     """The unfinished jobs of the request's WorkflowRun, and of those that it has called. Empty for other requests."""
 
-    def __init__(self, state: ClusterState, request: ExplainPendingRequest) -> None:
-        self._state = state
+    def __init__(self, service: PlacementService, request: ExplainPendingRequest) -> None:
+        self._service = service
+        self._state = service.state
         self._request = request
         self._jobs: dict[str, WorkflowJob] = {}
         self._paths: dict[str, str] = {}
@@ -58,7 +62,7 @@ class WorkflowJobs:
     def _open(self, workflow: Related, prefix: str) -> list[tuple[str, WorkflowJob, str]]:
         """Return the jobs of a WorkflowRun that is met for the first time, with their keys and paths, last first."""
         title = f"{WORKFLOW_RUN}/{workflow.name}".lower()
-        jobs = {} if title in self.titles else workflow.value.jobs
+        jobs = {} if title in self.titles else workflow.value.jobs or _finished_calls(workflow)
         self.titles.add(title)
         return [(key, job, prefix + job_name(key)) for key, job in reversed(jobs.items())]
 
@@ -69,18 +73,22 @@ class WorkflowJobs:
 
     def completed(self, answer: ExplainPendingResult, runs: Sequence[Item]) -> ExplainPendingResult:
         """Add the state of the jobs to the answer. `runs` are all that the request selects."""
-        has_found_nothing = self._root is None and not runs
-        if not self._is_asked or has_found_nothing or self._request.selector != EVERYTHING:
+        if not self._is_asked or self._request.selector != EVERYTHING:
             return answer
         if self._root is not None:
             return replace(answer, workflow=self._summarize(self._root, runs))
+        if not runs:
+            view = self._service.ingest.watch_caches.get(WORKFLOW_RUN)
+            has_looked = self._request.namespace and view is not None and not (view.absent or view.undecodable)
+            return replace(answer, workload=WorkloadState(exists=False)) if has_looked else answer
         reason = "Berth does not see the WorkflowRun" if self._request.namespace else "No namespace is named"
         note = f"{reason}, so called Workflows and jobs without a Run are left out."
         return replace(answer, notes=[*answer.notes, note])
 
     def _summarize(self, root: Related, runs: Sequence[Item]) -> WorkloadState:
         if root.value.has_ended:
-            return WorkloadState(exists=True, summary="ended or cancelled")
+            facts = list(self._describe_end(root, runs))
+            return WorkloadState(exists=True, summary=root.value.outcome or "ended or cancelled", facts=facts)
         names_by_state = defaultdict(list)
         for state, name in self._states(runs):
             names_by_state[state].append(name)
@@ -91,7 +99,26 @@ class WorkflowJobs:
             if names := names_by_state[state]:
                 counts.append(f"{counted(len(names), 'job')} {state}")
                 facts.append(f"{state[0].upper()}{state[1:]}: {joined(names)}.")
-        return WorkloadState(exists=True, summary=", ".join(counts), facts=facts)
+        summary = ", ".join(counts) or "waiting for kruntimes to update its status"
+        return WorkloadState(exists=True, summary=summary, facts=facts)
+
+    def _describe_end(self, root: Related, runs: Sequence[Item]) -> Iterator[str]:
+        if root.value.message:
+            yield f"Its status says: {root.value.message}"
+        if failed := self.names_of([run for run in runs if run.phase in ("Failed", "Timeout")]):
+            yield f"Failed: {joined(failed)}."
+        if unplaced := self.names_of([run for run in runs if not run.assigned_name]):
+            yield f"Never got a slot: {joined(unplaced)}."
+
+        waits = Counter[str]()
+        for run in runs:
+            if run.job and run.arrival and (assigned_at := self._service.kinds.of(run).eligibility.assigned_at(run)):
+                waits[run.job] += max(assigned_at - run.arrival, 0)
+        for job, wait in waits.most_common(1):
+            yield f"The longest wait for slots was {span(wait / SECOND)}, of job {job_name(job)}."
+        if runs:
+            history = command("berth history workflowrun/{} -n {}", root.name, root.namespace)
+            yield f"`{history}` shows where the time went."
 
     def _states(self, runs: Sequence[Item]) -> Iterator[tuple[str, str]]:
         """Yield the state and the name of each job. A job that has called a Workflow is shown by the jobs of that."""
@@ -118,3 +145,8 @@ class WorkflowJobs:
 
 def _progress_of(job: WorkflowJob, latest: Item | None) -> Progress:
     return progress(job, latest.step, latest.phase) if latest else progress(job)
+
+
+def _finished_calls(workflow: Related) -> dict[str, WorkflowJob]:
+    """Stand in for the jobs by which a finished WorkflowRun has called others, whose Runs belong to it too."""
+    return {f"{workflow.uid}/{name}": WorkflowJob(calls=name) for name in workflow.value.called}

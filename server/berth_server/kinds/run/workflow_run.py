@@ -5,27 +5,39 @@ from typing import Final
 
 from berth_server.kinds.run.objects import RunOwner, StepStatus, WorkflowJobStatus, WorkflowRun, WorkflowStatus
 from berth_server.objects.jobs import FINAL_PHASES, WORKFLOW_RUN, Workflow, WorkflowJob
+from berth_server.objects.truncation import truncate_middle
 
 UID_LABEL: Final = "kruntimes.io/workflowrun-uid"
 JOB_LABEL: Final = "kruntimes.io/workflow-job"
 STEP_LABEL: Final = "kruntimes.io/workflow-step"
 ACTION_STEP_LABEL: Final = "kruntimes.io/workflow-action-step"
-_ENDED: Final = Workflow(has_ended=True)
+_MAX_MESSAGE_BYTES: Final = 512
 
 
 def workflow_of(resource: WorkflowRun, inherited_labels: Collection[str] = ()) -> Workflow:
     """Translate a WorkflowRun."""
     metadata = resource.metadata
     status = resource.status or WorkflowStatus()
-    is_cancelled = resource.spec is not None and resource.spec.cancel_requested
-    if status.phase in FINAL_PHASES or is_cancelled or metadata.deletion_timestamp:
-        return _ENDED
+    if outcome := _outcome_of(resource, status):
+        called = tuple(job.workflow_run_name for job in (status.jobs or {}).values() if job.workflow_run_name)
+        message = truncate_middle(status.message, _MAX_MESSAGE_BYTES)
+        return Workflow(has_ended=True, outcome=outcome, message=message, called=called)
 
     unfinished = ((name, job) for name, job in (status.jobs or {}).items() if job.phase not in FINAL_PHASES)
     jobs = {f"{metadata.uid}/{name}": _job_of(job, metadata.uid) for name, job in unfinished}
     caller = next((owner for owner in metadata.owner_references or () if owner.kind == WORKFLOW_RUN), RunOwner())
     labels = {key: value for key, value in (metadata.labels or {}).items() if key in inherited_labels}
     return Workflow(jobs, caller=caller.name or "", caller_uid=caller.uid or "", labels=labels)
+
+
+def _outcome_of(resource: WorkflowRun, status: WorkflowStatus) -> str:
+    if status.phase == "Failed" and not status.jobs:
+        return "rejected by kruntimes"  # it lists the jobs of a valid WorkflowRun before it begins any
+    if status.phase in FINAL_PHASES:
+        return status.phase
+    if resource.spec is not None and resource.spec.cancel_requested:
+        return "being cancelled"
+    return "being deleted" if resource.metadata.deletion_timestamp else ""
 
 
 def _job_of(job: WorkflowJobStatus, uid: str) -> WorkflowJob:

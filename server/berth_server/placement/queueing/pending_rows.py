@@ -11,6 +11,7 @@ from berth_server.groups.model.assembly import members_below
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.jobs import describe_job
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.entry import PendingRow
@@ -54,6 +55,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
         priority=row.entry.priority,
         share=row.entry.share or "",
         behind=behind,
+        job=describe_job(subject) if isinstance(subject, Item) and subject.job else "",
     )
 
 
