@@ -93,6 +93,7 @@ def open_channel(
     check_grpc_is_usable()
     options_by_name: dict[str, Any] = dict(OPTIONS)
     if target.startswith("unix:"):
+        target = re.sub(r"^unix://(?!/)", "unix:", target)  # gRPC would read the start of a relative path as a host
         # Reads take turns by connection, and on a socket the server has no address to tell connections apart.
         options_by_name["grpc.secondary_user_agent"] = f"berth-client/{os.urandom(8).hex()}"
     elif _is_this_machine(target):

@@ -4,6 +4,7 @@ import ipaddress
 import re
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote, unquote
 
 from berth_server.objects.frozen import Frozen
 
@@ -43,8 +44,9 @@ class UnixAddress(Frozen):
     path: Path
 
     def __str__(self) -> str:
+        path = re.sub(r"[%?#]", lambda found: quote(found[0]), str(self.path))  # gRPC reads an address as a URI
         # After two slashes, gRPC would read a drive of Windows as a host.
-        return f"unix:{self.path}" if self.path.drive else f"{_UNIX}{self.path}"
+        return f"unix:{path}" if self.path.drive else f"{_UNIX}{path}"
 
 
 ListenAddress = TcpAddress | UnixAddress
@@ -65,7 +67,7 @@ def parse_listen_address(text: str) -> ListenAddress:
     """Parse `host:port` or `unix:///path`. Raises ValueError that shows the expected form."""
     if not text.startswith("unix:"):
         return parse_tcp_address(text)
-    path = Path(text.removeprefix(_UNIX))
-    if not text.startswith(_UNIX) or not path.is_absolute():
+    path = Path(unquote(text.removeprefix(_UNIX)))  # as a client does with the same address
+    if not text.startswith(_UNIX) or not path.is_absolute() or "%00" in text:
         raise ValueError(f"must be unix:// and an absolute path, such as unix:///run/berth/berth.sock, not {text!r}")
     return UnixAddress(path)
