@@ -100,6 +100,7 @@ def _pod_ownership(settings: Settings, config: Config, pod_mode: str, *, had_ext
         extended=frozenset(pods.extended_schedulers),
         allocates_devices=pods.allocate_devices or settings.cluster != KUBERNETES,
         unsupported=unsupported,
+        managed_resources=frozenset(pair for profile in config.profiles for pair in profile.managed_resources),
         accepts_split=config.groups.accept_split,
         router=router_of(config),
         has_extender=had_extender or settings.extender_listen is not None,

@@ -61,6 +61,7 @@ class Ownership(Frozen):
         extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
         allocates_devices: Whether the server allocates devices to its Pods.
         unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
+        managed_resources: As in `ProfileConfig`.
         accepts_split: Whether the server places Pods that declare a gang which it cannot honour.
         router: Predicts which new Pods the routing policy gives one of `schedulers`.
         has_extender: Whether other schedulers can ask this server about their Pods, as their extender.
@@ -74,6 +75,7 @@ class Ownership(Frozen):
     accepts_split: bool = False
     router: Router = msgspec.field(default_factory=Router)
     has_extender: bool = False
+    managed_resources: frozenset[tuple[str, str]] = frozenset()
 
 
 class PodEligibility(KindEligibility):
@@ -165,7 +167,7 @@ class PodEligibility(KindEligibility):
             *caveats(pod, view),
             *spread_caveats(pod, view),
             *self._gang_caveats(pod),
-            *self._profile_caveats(pod.scheduler),
+            *self._profile_caveats(pod),
         )
 
     def _gang_caveats(self, pod: Item) -> list[str]:
@@ -173,12 +175,17 @@ class PodEligibility(KindEligibility):
         has_gang_label = pod.declaration is not None and pod.declaration.source == LABEL
         return [LABEL_IS_IGNORED] if has_gang_label and not self.is_ours(pod) else []
 
-    def _profile_caveats(self, scheduler: str) -> list[str]:
+    def _profile_caveats(self, pod: Item) -> list[str]:
         """Return a caveat for each part of a scheduler's profile that Berth cannot run."""
-        parts = list(self._ownership.unsupported.get(scheduler, ()))
+        scheduler = pod.scheduler
+        parts = [part for part in self._ownership.unsupported.get(scheduler, ()) if not self._is_exempt(pod, part)]
         if scheduler in self._ownership.extended:
             parts.append("Extenders")
         return [f"{part} (of {scheduler})" for part in parts]
+
+    def _is_exempt(self, pod: Item, part: str) -> bool:
+        managed = {resource for extender, resource in self._ownership.managed_resources if extender == part}
+        return bool(managed) and managed.isdisjoint(dict(pod.requests))
 
     @override
     def blocking_caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
