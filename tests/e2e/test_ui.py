@@ -12,9 +12,10 @@ from selenium.webdriver.common.by import By
 import berth
 from berth.ui import server
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster
 from testkit.cli import berth as run_berth
 from testkit.e2e.process import ANY_PORT, process, serving
-from testkit.paths import QUICKSTART
+from testkit.paths import QUICKSTART, ROOT
 from testkit.pods import node_json, pod_json
 from testkit.ui import gangs, markup
 from testkit.ui.browser import chromium, ui
@@ -438,3 +439,108 @@ def test_the_report_is_styled_under_its_own_policy(browser, tmp_path):
     assert "cpu: needs 32, 2 free" in browser.text(".rejects")
     assert browser.driver.find_element(By.CLASS_NAME, "why").value_of_css_property("display") == "flex"
     assert browser.errors() == []
+
+
+def paste(browser, text):
+    field = browser.driver.find_element(By.NAME, "manifest")
+    field.clear()
+    field.send_keys(text)
+
+
+@pytest.mark.parametrize("simulates_drain", [False, True], ids=["a drain is shown", "a drain is changed"])
+@pytest.mark.parametrize("over", ["an example", "an error", "a result"])
+def test_the_what_if_returns_to_the_latest_manifest(browser, over, simulates_drain):
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/what-if")
+        if over == "an example":
+            browser.click("Try an example")
+        else:
+            simulate(browser, "kind: [" if over == "an error" else pod_manifest("older"))
+        assert bool(browser.texts(".problem")) is (over == "an error")
+        paste(browser, "# latest")
+        assert browser.texts(".problem") == []
+
+        browser.open(served, "/?kind=Pod&name=worker-3")
+        browser.click("Simulate a drain")
+        if simulates_drain:
+            browser.driver.find_element(By.NAME, "add").send_keys("1")
+            browser.click("Simulate")
+        browser.click("What if")
+        assert typed_into(browser, "manifest") == "# latest"
+
+
+def test_the_preview_has_the_gangs_and_jobs_of_berth_preempt(browser):
+    cluster = "--cluster", str(ROOT / "examples/full-cluster.yaml")
+    printed = " ".join(run_berth("preempt", "--dry-run", "group/train", "-n", "ml", *cluster).output.split())
+    losses = (
+        printed[printed.index("Gangs that would stop") :].partition(" Broken budgets")[0].partition(" Placement")[0]
+    )
+    with ui("ui", *cluster) as served:
+        browser.open(served, "/podgroups/ml/train")
+        assert losses in browser.text(".preview")
+        browser.open(served, "/waiting")
+        browser.click("ml/train")
+        assert browser.text("h1") == "train"
+
+
+def test_a_step_leads_to_the_other_jobs_of_its_workflow(browser):
+    with ui("ui", "--cluster", str(ROOT / "client/berth/cli/demo.yaml")) as served:
+        browser.open(served, "/runs?phase=Pending")
+        step = browser.driver.find_element(By.XPATH, "//td[div[contains(., 'WorkflowRun/')]]/a").get_dom_attribute(
+            "href"
+        )
+        for path in ("/runs", "/waiting", step.removeprefix(".")):
+            browser.open(served, path)
+            browser.driver.find_element(By.CSS_SELECTOR, "a[href*='workflowruns/']").click()
+            browser.until(lambda: "Waiting for other jobs: test" in browser.text())
+
+
+def test_a_refresh_keeps_the_focus_on_the_second_link_to_one_target(browser):
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/waiting")
+        focused = browser.driver.execute_script("""
+            const live = document.getElementById("live");
+            live.innerHTML = '<a href="./x">first</a><a href="./x">second</a>';
+            live.lastChild.focus();
+            replace(live, live.cloneNode(true));
+            return document.activeElement.textContent;
+        """)
+    assert focused == "second"
+
+
+def test_the_badge_and_the_added_node_agree_with_the_text(browser, tmp_path):
+    nodes = node_json("node-1", cpu="4"), node_json("node-2", cpu="4"), node_json("node-3", cpu="16")
+    pods = pod_json("bare", cpu="1", on="node-1"), pod_json("big", cpu="15", on="node-3")
+    with ui("ui", "--cluster", str(Cluster(tmp_path, *nodes, *pods).path)) as served:
+        browser.open(served, "/what-if?drain=node-1")
+        assert "1 of 1 workload fits" in browser.text(".outcome h2")
+        assert browser.text(".outcome .badge") == "Would not complete"
+
+        browser.open(served, "/what-if")
+        simulate(browser, json.dumps({"apiVersion": "v1"} | pod_json("large", cpu="8")))
+        assert browser.text(".outcome .badge") == "Does not fit"
+        assert "1 more Node like node-3" in browser.text(".outcome")
+        browser.driver.find_element(By.NAME, "add").send_keys("1")
+        browser.click("Simulate")
+        assert browser.text(".outcome .badge") == "Fits with 1 new Node"
+
+
+def test_a_phone_shows_every_tab(browser):
+    browser.emulate(375, 800)
+    with ui("demo", "--ui", "--listen", ANY_PORT) as demo:
+        browser.open(demo, "/what-if")
+        script = "return [...document.querySelectorAll('.top nav a')].map(tab => tab.getBoundingClientRect().right)"
+        edges = browser.driver.execute_script(script)
+    assert len(edges) == 7
+    assert max(edges) <= 375
+
+
+def test_the_browser_can_refresh_after_a_failed_reload(browser, tmp_path):
+    cluster = Cluster(tmp_path, node_json())
+    with ui("ui", "--cluster", str(cluster.path)) as served:
+        browser.open(served, "/")
+        cluster.path.unlink()
+        browser.click("Reload")
+        assert browser.text("h1") == "Cannot reload"
+        browser.driver.refresh()
+        browser.until(lambda: browser.text("h1") == "Cluster")

@@ -18,8 +18,10 @@ from berth.cli.why.pending_text import all_clear
 from berth.cli.wording import runtime_text
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.item_text import caveat
+from berth.cli.wording.preemption_text import losses
 from berth.durations import span
 from berth.ui import cluster_map
+from berth.ui.outline import outline
 
 STATIC: Final = Path(__file__).with_name("static")
 
@@ -48,10 +50,10 @@ def tab_url(section: str, namespace: str | None) -> str:
 def object_url(
     kind: str, namespace: str, name: str, *, tab: str = "", scope: str | None = None, **query: object
 ) -> str:
-    """Return the link to a Run, Pod, PodGroup or CompositePodGroup. Its page keeps the `tab` and the chosen `scope`."""
+    """Return the link to a Run, a Pod, a group or a WorkflowRun. Its page keeps the `tab` and the chosen `scope`."""
     segments = (f"{kind.lower()}s", namespace or "default", name)
     path = "/" + "/".join(quote(segment, safe="") for segment in segments)
-    is_usual_tab = tab in ("", {"Pod": "waiting", "Run": "runs"}.get(kind, "groups"))
+    is_usual_tab = tab in ("", {"Pod": "waiting", "Run": "runs", "WorkflowRun": "runs"}.get(kind, "groups"))
     return url(path, **query, tab=None if is_usual_tab else tab, namespace=scope)
 
 
@@ -103,6 +105,6 @@ def _environment(root: str) -> Environment:
     environment.globals |= {"url": relative_to(root, url), "tab_url": relative_to(root, tab_url)}
     environment.globals |= {"percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
-    environment.globals |= {"runtime_text": runtime_text, "columns": columns}
+    environment.globals |= {"runtime_text": runtime_text, "columns": columns, "losses": losses, "outline": outline}
     environment.filters |= {"breakable": _with_line_break_hints, "cut": cut, "caveat": caveat, "all_clear": all_clear}
     return environment

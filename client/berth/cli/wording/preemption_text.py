@@ -60,7 +60,12 @@ def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iter
         yield from indented(_victim_section("Victims", answer.victims, answer.victim_count))
     elif answer.victim_count:
         yield from indented([f"Victims: {_first_victims(answer)}"])
-    yield from indented([*_gang_section(answer), *_job_section(answer), *_budget_section(answer), *answer.notes])
+    yield from indented([*losses(answer), *_budget_section(answer), *answer.notes])
+
+
+def losses(answer: pb.PreviewPreemptionResponse) -> list[str]:
+    """Return the sections on the gangs that would stop, and the Jobs that would fail."""
+    return [*_gang_section(answer), *_job_section(answer)]
 
 
 def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:

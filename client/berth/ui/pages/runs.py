@@ -1,11 +1,13 @@
 """The page of Runs: the placed ones, then the Pending ones by priority and age, and then those that have ended."""
 
 from collections import Counter
+from functools import partial
 from math import ceil
 from typing import Final
 
 from berth import listing
 from berth.cli.failures import ServerError
+from berth.cli.why.explanation import explain_pending_items
 from berth.ui.pages.page import Page, Query, first, page_index
 from berth.ui.source import Source
 from berth.v1.inspection_service_pb2 import RunSummary
@@ -42,6 +44,15 @@ async def show(source: Source, query: Query) -> Page:
         "now": await source.now(),
     }
     return Page("runs.html", "Runs", values, reading)
+
+
+async def show_workflow(source: Source, query: Query) -> Page:
+    """Show what `berth why` says about the jobs of the WorkflowRun that the path names."""
+    namespace = query["namespace"]
+    workload = f"WorkflowRun/{query['name']}"
+    explain = partial(explain_pending_items, source.client, source.session_in(namespace), namespace, "", workload, "")
+    reading = await source.read((workload, namespace), explain)
+    return Page("workflow.html", query["name"], {"lines": reading.value.lines}, reading)
 
 
 async def _read_runs(source: Source, namespace: str, runtime: str, phase: str) -> list[RunSummary]:

@@ -174,6 +174,8 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     # The page answers as `berth simulate` does, in which other Pending work takes no capacity.
     scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
     report = await scenario.ask(source.client, profile="")
+    if added_nodes and not form["like"] and not report.answer.fits:
+        report = await _with_advised_nodes(source, scenario) or report
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
     notes += report.skipped_hooks()
@@ -183,6 +185,17 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
 
     outcome = _outcome_of(_naming_copied_nodes(report), await _namespace_hints(source, report, form))
     return {"maps": maps, "notes": notes, **outcome}
+
+
+async def _with_advised_nodes(source: Source, scenario: Scenario) -> SimulationReport | None:
+    """If copies of the most common Node do not help, try those of a remedy such as "1 more Node like node-3"."""
+    (addition,) = scenario.add
+    advised = await replace(scenario, add=[]).ask(source.client, profile="")
+    for model in filter(None, (remedy.like for remedy in advised.answer.remedies)):
+        report = await replace(scenario, add=[replace(addition, name=model)]).ask(source.client, profile="")
+        if report.answer.fits:
+            return report
+    return None
 
 
 def _outcome_of(report: SimulationReport, hints: list[str]) -> dict[str, Any]:

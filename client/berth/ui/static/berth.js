@@ -25,44 +25,51 @@ function showLoading() {
 }
 
 // Keeps what was typed into the what-if form while this browser tab is open, and hides a result that it did not give.
-// Each link that fills in the form has a draft of its own. The empty form starts with what was last submitted.
+// Each link that fills in the form has a draft of its own. The empty form gets the latest manifest that was typed
+// anywhere, which a link to an example or to a drain does not replace.
 function keepDraft(form) {
+  const LATEST = "draft ";
   const fields = [...form.querySelectorAll("[name]")];
+  const [manifest] = fields;
   const typed = () => JSON.stringify(fields.map((field) => field.value));
-  const isEdited = () => fields.some((field) => field.value !== field.defaultValue);
-  const key = `draft ${form.dataset.origin === "link" ? location.search : ""}`;
-  const isEmptyForm = form.dataset.origin === "none";
+  const valuesOf = (draftKey) => JSON.parse(sessionStorage[draftKey] ?? "[]");
+  const isEdited = (field) => field.value !== field.defaultValue;
+  const key = form.dataset.origin === "link" ? `draft ${location.search}` : LATEST;
   const noLink = document.getElementById("no-link");
+  let hasOwnManifest = key === LATEST || valuesOf(LATEST)[0] === manifest.value;
 
   function showState() {
-    form.parentElement.classList.toggle("edited", isEdited());
+    form.parentElement.classList.toggle("edited", fields.some(isEdited));
     noLink.hidden = typed() !== sessionStorage.sentWithoutLink;
+  }
+
+  function restore() {
+    if (form.dataset.origin !== "post") valuesOf(key).forEach((value, index) => (fields[index].value = value));
+    showState();
   }
 
   function save() {
     showState();
     sessionStorage[key] = typed();
+    hasOwnManifest ||= isEdited(manifest);
+    if (hasOwnManifest) sessionStorage[LATEST] = typed();
   }
 
-  // A draft is kept until its answer has arrived.
+  // The draft of a link is kept until its answer has arrived.
   const withoutSpaces = (text) => text?.replaceAll(" ", ""); // the server trims the fields
-  if (!isEmptyForm && withoutSpaces(sessionStorage[sessionStorage.sentFrom]) === withoutSpaces(typed())) {
+  const isAnswer = withoutSpaces(sessionStorage[sessionStorage.sentFrom]) === withoutSpaces(typed());
+  if (isAnswer && sessionStorage.sentFrom !== LATEST) {
     sessionStorage.removeItem(sessionStorage.sentFrom);
     sessionStorage.removeItem("sentFrom");
   }
-  if (form.dataset.origin === "post") {
-    sessionStorage.sent = sessionStorage.sentWithoutLink = typed();
-  } else {
-    const draft = sessionStorage[key] ?? (isEmptyForm ? sessionStorage.sent : undefined);
-    JSON.parse(draft ?? "[]").forEach((value, index) => (fields[index].value = value));
-  }
+  if (form.dataset.origin === "post") sessionStorage.sentWithoutLink = typed();
 
-  showState();
-  addEventListener("pageshow", showState);
+  restore();
+  addEventListener("pageshow", restore); // a step back can show the page as it was left
   form.addEventListener("input", save);
   form.addEventListener("reset", () => setTimeout(save)); // the event comes before the change
   form.addEventListener("submit", () => {
-    sessionStorage.sent = typed();
+    save();
     sessionStorage.sentFrom = key;
   });
 }
@@ -70,12 +77,14 @@ function keepDraft(form) {
 // Replaces the content, and keeps the keyboard focus and the scroll position of tables.
 function replace(live, fresh) {
   const focused = live.contains(document.activeElement) ? document.activeElement : null;
+  const same = (each) => (focused.id ? each.id === focused.id : each.href === focused.href);
+  const likeFocused = () => (focused ? [...live.querySelectorAll("a, [id]")].filter(same) : []);
+  const position = likeFocused().indexOf(focused); // several links can have one target
   const offsets = [...live.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
   live.replaceChildren(...fresh.childNodes);
   live.querySelectorAll(".scroll").forEach((each, index) => (each.scrollLeft = offsets[index] ?? 0));
-  if (!focused) return;
-  const same = (each) => (focused.id ? each.id === focused.id : each.href === focused.href);
-  [...live.querySelectorAll("a, [id]")].find(same)?.focus({ preventScroll: true });
+  const targets = likeFocused();
+  (targets[position] ?? targets.at(-1))?.focus({ preventScroll: true });
 }
 
 // A suspended `berth ui` still accepts connections, so a refresh neither ends nor fails.
