@@ -368,15 +368,15 @@ integration-suite: apiserver
 helm: venv
 	@$(BIN)/python -m testkit.chart.binaries
 
-# The package of Prometheus has the program, and a server that nobody wants started here.
-$(BIN)/promtool: | $(VENV)/.installed
+# Installing the package of Prometheus would start its server.
+$(BIN)/prometheus: | $(VENV)/.installed
 	@command -v apt-get > /dev/null || { echo "promtool, which tests alerts, comes with Prometheus: put it on the PATH" >&2; exit 1; }
 	@folder=$$(mktemp -d); trap 'rm -rf "$$folder"' EXIT; cd "$$folder" && apt-get download -qq -o APT::Sandbox::User=root prometheus > /dev/null \
-	  && dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool && mv usr/bin/promtool $(CURDIR)/$@
+	  && dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool ./usr/bin/prometheus && mv usr/bin/* $(CURDIR)/$(BIN)
 
-# Take promtool, which tests the alerts, out of Debian's package of Prometheus.
+# Take promtool and the server, which test the alerts, out of Debian's package of Prometheus.
 .PHONY: promtool
-promtool: $(BIN)/promtool
+promtool: $(BIN)/prometheus
 	@:
 
 .PHONY: test-fast

@@ -34,7 +34,7 @@ def steps() -> Iterator[Step]:
     if not is_complete(OLDEST):
         packages = " and ".join(CONDA_PACKAGES[OLDEST])
         yield Step(f"apiserver-{OLDEST}", "micromamba", f"install {packages} from conda-forge")
-    if not needs.find("promtool") and shutil.which("apt-get"):
+    if not needs.find("prometheus") and shutil.which("apt-get"):
         yield Step("promtool", "apt-get", "unpack promtool from Debian's package of Prometheus")
     if not needs.find("grpcurl"):
         yield Step("grpcurl", "go", "install grpcurl from conda-forge, or else build it (about 1 minute)")

@@ -31,6 +31,7 @@ HEALTHY: Final = {
     "process_resident_memory_bytes": "700x60",
     "berth_memory_limit_bytes": "1000x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
+    'berth_guard_ready{pod="0"}': "1x60",
 }
 """The values of each series, one per minute, in promtool's notation."""
 
@@ -147,7 +148,7 @@ def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: se
 
 def test_a_release_that_is_gone_has_no_leader(chart: Chart, tmp_path: Path) -> None:
     """The alert also fires when Berth's series are absent."""
-    judged(chart, tmp_path, {"up": "0x60"}, {"BerthHasNoLeader"})
+    judged(chart, tmp_path, {"up": "0x60"}, {"BerthHasNoLeader", "BerthGuardIsDown"})
 
 
 def test_readers_have_no_leader(chart: Chart, tmp_path: Path) -> None:
@@ -202,6 +203,5 @@ def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
 )
 def test_a_guard_that_is_down(chart, tmp_path, replicas, want_down):
     series = {f'berth_guard_ready{{pod="{number}"}}': values for number, values in enumerate(replicas)}
-    judged(
-        chart, tmp_path, HEALTHY | series, {"BerthGuardIsDown"} if want_down else set(), {"guard": {"enabled": True}}
-    )
+    server = {name: values for name, values in HEALTHY.items() if "guard" not in name}
+    judged(chart, tmp_path, server | series, {"BerthGuardIsDown"} if want_down else set(), {"guard": {"enabled": True}})
