@@ -173,9 +173,7 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
 
     # The page answers as `berth simulate` does, in which other Pending work takes no capacity.
     scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
-    report = await scenario.ask(source.client, profile="")
-    if added_nodes and not form["like"] and not report.answer.fits:
-        report = await _with_advised_nodes(source, scenario) or report
+    report = await _ask(source, scenario)
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
     notes += report.skipped_hooks()
@@ -187,15 +185,17 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     return {"maps": maps, "notes": notes, **outcome}
 
 
-async def _with_advised_nodes(source: Source, scenario: Scenario) -> SimulationReport | None:
+async def _ask(source: Source, scenario: Scenario) -> SimulationReport:
     """If copies of the most common Node do not help, try those of a remedy such as "1 more Node like node-3"."""
-    (addition,) = scenario.add
+    report = await scenario.ask(source.client, profile="")
+    if report.answer.fits or not scenario.add or scenario.add[0].name:
+        return report
     advised = await replace(scenario, add=[]).ask(source.client, profile="")
     for model in filter(None, (remedy.like for remedy in advised.answer.remedies)):
-        report = await replace(scenario, add=[replace(addition, name=model)]).ask(source.client, profile="")
-        if report.answer.fits:
-            return report
-    return None
+        other = await replace(scenario, add=[replace(scenario.add[0], name=model)]).ask(source.client, profile="")
+        if other.answer.fits:
+            return other
+    return report
 
 
 def _outcome_of(report: SimulationReport, hints: list[str]) -> dict[str, Any]:

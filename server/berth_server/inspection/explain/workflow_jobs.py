@@ -109,16 +109,18 @@ class WorkflowJobs:
             yield f"Failed: {joined(failed)}."
         if unplaced := self.names_of([run for run in runs if not run.assigned_name]):
             yield f"Never got a slot: {joined(unplaced)}."
+        if runs:
+            yield from self._describe_waits(root, runs)
 
+    def _describe_waits(self, root: Related, runs: Sequence[Item]) -> Iterator[str]:
         waits = Counter[str]()
         for run in runs:
             if run.job and run.arrival and (assigned_at := self._service.kinds.of(run).eligibility.assigned_at(run)):
                 waits[run.job] += max(assigned_at - run.arrival, 0)
         for job, wait in waits.most_common(1):
             yield f"The longest wait for slots was {span(wait / SECOND)}, of job {job_name(job)}."
-        if runs:
-            history = command("berth history workflowrun/{} -n {}", root.name, root.namespace)
-            yield f"`{history}` shows where the time went."
+        history = command("berth history workflowrun/{} -n {}", root.name, root.namespace)
+        yield f"`{history}` shows where the time went."
 
     def _states(self, runs: Sequence[Item]) -> Iterator[tuple[str, str]]:
         """Yield the state and the name of each job. A job that has called a Workflow is shown by the jobs of that."""

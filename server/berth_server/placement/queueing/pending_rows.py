@@ -36,6 +36,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
     if state is not PendingState.IN_FLIGHT and _is_reserved(reader.state, subject):
         state = PendingState.RESERVED  # the entry stays queued, in case its caller does not bind
+    job = describe_job(subject) if isinstance(subject, Item) and subject.job else ""
     return results.PendingItem(
         kind=subject.kind,
         namespace=subject.namespace,
@@ -55,7 +56,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
         priority=row.entry.priority,
         share=row.entry.share or "",
         behind=behind,
-        job=describe_job(subject) if isinstance(subject, Item) and subject.job else "",
+        job=job,
     )
 
 
