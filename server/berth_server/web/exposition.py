@@ -61,6 +61,8 @@ def serve_metrics(
     """
     if token_file is not None:
         token_in(token_file, "the metrics token")  # a missing token must fail at the start, and not at the first scrape
+    elif names_token_file is not None and names_token_file.exists():
+        token_in(names_token_file, "the metrics token")
     anonymous = CollectorRegistry(auto_describe=True)
     anonymous.register(_WithoutTenants(registry))
     expose = make_aiohttp_handler(registry)

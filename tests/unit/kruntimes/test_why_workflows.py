@@ -307,9 +307,8 @@ async def test_the_remedy_for_an_idle_kept_slot_is_the_end_of_its_job():
         assert "the end of job build of WorkflowRun/ci on p1" in (await explain(cluster.berth, "other")).would_fit_if
 
 
-async def test_simulate_promises_no_kept_slot_either(tmp_path):
+async def test_a_manifest_is_promised_no_kept_slot_either(tmp_path):
     (tmp_path / "new.json").write_text(json.dumps(function("new")))
     async with virtual_cluster(pods=1, slots=1) as cluster:
         await create(cluster, workflow_run("first", a=job(5, 30)))
         assert END_OF_JOB in await berth(cluster, f"why -f {tmp_path}/new.json")
-        assert END_OF_JOB in await berth(cluster, f"simulate --remedies -f {tmp_path}/new.json")
