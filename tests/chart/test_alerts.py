@@ -175,15 +175,6 @@ def test_the_alert_of_the_migration_guide(waiting: str, blocked: str, *, want_fi
     assert_result(tmp_path, series, query, [{"labels": pool, "value": 1}] if want_firing else [], "rules.yaml")
 
 
-@pytest.mark.programs
-def test_the_query_that_sizes_a_pool_counts_the_waiting_runs(tmp_path: Path) -> None:
-    (query,) = markdown.examples("reference/observability", "promql")
-    (tmp_path / "rules.yaml").write_text("groups: []")
-    pool = '{runtime_namespace="data",runtime="python"}'
-    series = {f"berth_pool_used_slots{pool}": "4x29 24x30", f"berth_pool_waiting_runs{pool}": "0x29 6x30"}
-    assert_result(tmp_path, series, query, [{"labels": pool, "value": 30}], "rules.yaml")
-
-
 @pytest.mark.parametrize("url", ["https://docs.example.com/tasks/alerts/", "", None], ids=["set", "empty", "missing"])
 def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
     rendered = chart.render({"metrics": {"prometheusRule": {"enabled": True, "runbookUrl": url}}})

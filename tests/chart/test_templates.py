@@ -102,6 +102,7 @@ def test_every_template_is_covered(chart: Chart) -> None:
     """The values in `ALL`, with the remote driver, askers and the policies, render every template that has objects."""
     policies = "--set=routing.enabled=true,kinds.pod.runtimePods=true,rescuePolicy.enabled=true,guard.enabled=true"
     text = chart.render(ALL | ASKERS | {"driver": "remote"}, flags=[policies]).text
+    text += chart.render({"kinds": {"run": {"poolMetrics": 1}}}).text  # the token of ALL replaces the chart's own
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
     # The hooks need a cluster: see test_chart.py and test_guard_releases.py in tests/cluster.

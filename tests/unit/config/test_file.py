@@ -12,7 +12,8 @@ KNOWN_KEYS = (
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace,"
     " leaseDuration, renewDeadline, retryPeriod, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
-    "metricsTokenFile, metricsTls, auth, ordinaryTokens, extenderListen, extenderClientCaFile, extenderProfile"
+    "metricsTokenFile, metricsNamesTokenFile, metricsTls, auth, ordinaryTokens, "
+    "extenderListen, extenderClientCaFile, extenderProfile"
 )
 
 
