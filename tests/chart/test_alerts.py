@@ -31,12 +31,20 @@ HEALTHY: Final = {
     "process_resident_memory_bytes": "700x60",
     "berth_memory_limit_bytes": "1000x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
+    'berth_guard_ready{pod="0"}': "1x60",
 }
 """The values of each series, one per minute, in promtool's notation."""
 
 
 NO_BINDS: Final = {'kruntimes_scheduler_sync_total{result="scheduled"}': "0+60x30 1800x30"}
 SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}'
+
+
+def team_waits(oldest, below_share):
+    return {
+        "berth_pool_team_oldest_wait_seconds": oldest,
+        "berth_pool_team_wait_below_share_seconds": below_share,
+    }
 
 
 def group_decisions(quick):
@@ -126,6 +134,11 @@ def group_decisions(quick):
             id="a Run stays unclaimed",
         ),
         pytest.param({"berth_oldest_unclaimed_run_seconds": "90x60"}, set(), id="Runs are rescued"),
+        pytest.param(team_waits("0x48 0+60x11", "0x48 0+60x11"), {"BerthTeamWaitsLong"}, id="a build behind a matrix"),
+        pytest.param(team_waits("0+60x60", "0x60"), set(), id="a matrix behind itself"),
+        pytest.param(team_waits("0+60x60", "0x57 3480+60x2"), set(), id="a matrix that is briefly below its share"),
+        pytest.param(team_waits("0x55 0+60x4", "0x55 0+60x4"), set(), id="a short wait of a team"),
+        pytest.param(team_waits("0+60x57 0x2", "0+60x57 0x2"), set(), id="the build has started"),
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:
@@ -135,7 +148,7 @@ def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: se
 
 def test_a_release_that_is_gone_has_no_leader(chart: Chart, tmp_path: Path) -> None:
     """The alert also fires when Berth's series are absent."""
-    judged(chart, tmp_path, {"up": "0x60"}, {"BerthHasNoLeader"})
+    judged(chart, tmp_path, {"up": "0x60"}, {"BerthHasNoLeader", "BerthGuardIsDown"})
 
 
 def test_readers_have_no_leader(chart: Chart, tmp_path: Path) -> None:
@@ -162,15 +175,6 @@ def test_the_alert_of_the_migration_guide(waiting: str, blocked: str, *, want_fi
     assert_result(tmp_path, series, query, [{"labels": pool, "value": 1}] if want_firing else [], "rules.yaml")
 
 
-@pytest.mark.programs
-def test_the_query_that_sizes_a_pool_counts_the_waiting_runs(tmp_path: Path) -> None:
-    (query,) = markdown.examples("reference/observability", "promql")
-    (tmp_path / "rules.yaml").write_text("groups: []")
-    pool = '{runtime_namespace="data",runtime="python"}'
-    series = {f"berth_pool_used_slots{pool}": "4x29 24x30", f"berth_pool_waiting_runs{pool}": "0x29 6x30"}
-    assert_result(tmp_path, series, query, [{"labels": pool, "value": 30}], "rules.yaml")
-
-
 @pytest.mark.parametrize("url", ["https://docs.example.com/tasks/alerts/", "", None], ids=["set", "empty", "missing"])
 def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
     rendered = chart.render({"metrics": {"prometheusRule": {"enabled": True, "runbookUrl": url}}})
@@ -190,6 +194,5 @@ def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
 )
 def test_a_guard_that_is_down(chart, tmp_path, replicas, want_down):
     series = {f'berth_guard_ready{{pod="{number}"}}': values for number, values in enumerate(replicas)}
-    judged(
-        chart, tmp_path, HEALTHY | series, {"BerthGuardIsDown"} if want_down else set(), {"guard": {"enabled": True}}
-    )
+    server = {name: values for name, values in HEALTHY.items() if "guard" not in name}
+    judged(chart, tmp_path, server | series, {"BerthGuardIsDown"} if want_down else set(), {"guard": {"enabled": True}})

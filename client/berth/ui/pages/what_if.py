@@ -173,15 +173,29 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
 
     # The page answers as `berth simulate` does, in which other Pending work takes no capacity.
     scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
-    report = await scenario.ask(source.client, profile="")
+    report = await _ask(source, scenario)
 
     notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
+    notes += report.skipped_hooks()
     maps = []
     with skip_if_unavailable(notes, "the map"):
         maps = await maps_of_simulation(source, report, {node.name for node in drained_nodes})
 
     outcome = _outcome_of(_naming_copied_nodes(report), await _namespace_hints(source, report, form))
     return {"maps": maps, "notes": notes, **outcome}
+
+
+async def _ask(source: Source, scenario: Scenario) -> SimulationReport:
+    """If copies of the most common Node do not help, try those of a remedy such as "1 more Node like node-3"."""
+    report = await scenario.ask(source.client, profile="")
+    if report.answer.fits or not scenario.add or scenario.add[0].name:
+        return report
+    advised = await replace(scenario, add=[]).ask(source.client, profile="")
+    for model in filter(None, (remedy.like for remedy in advised.answer.remedies)):
+        other = await replace(scenario, add=[replace(scenario.add[0], name=model)]).ask(source.client, profile="")
+        if other.answer.fits:
+            return other
+    return report
 
 
 def _outcome_of(report: SimulationReport, hints: list[str]) -> dict[str, Any]:

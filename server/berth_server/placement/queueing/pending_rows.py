@@ -11,6 +11,7 @@ from berth_server.groups.model.assembly import members_below
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.jobs import describe_job
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.entry import PendingRow
@@ -35,6 +36,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
     if state is not PendingState.IN_FLIGHT and _is_reserved(reader.state, subject):
         state = PendingState.RESERVED  # the entry stays queued, in case its caller does not bind
+    job = describe_job(subject) if isinstance(subject, Item) and subject.job else ""
     return results.PendingItem(
         kind=subject.kind,
         namespace=subject.namespace,
@@ -54,6 +56,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
         priority=row.entry.priority,
         share=row.entry.share or "",
         behind=behind,
+        job=job,
     )
 
 
