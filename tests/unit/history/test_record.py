@@ -103,6 +103,20 @@ def test_a_period(tmp_path, flags, want_jobs, want_slot_hours):
     assert (recorded["jobs"], recorded["slotHours"]) == (want_jobs, want_slot_hours)
 
 
+@pytest.mark.parametrize(
+    ("tasks", "want"),
+    [
+        pytest.param([], "0 jobs (0 Runs) used 50% of 2 Pods", id="alone"),
+        pytest.param([past_run("task", 0, 0, 3600, pod="p1")], "1 job (1 Run) used 55% of 2 Pods", id="beside a task"),
+    ],
+)
+def test_a_function_from_before_the_period_uses_slots_until_its_end(tmp_path, tasks, want):
+    function = past_run("function", -1e7, -1e7, 36000, mode={"function": {}})
+    history = History(tmp_path, [function, *tasks, *pods(2)])
+    assert want in history.ask("--since=10h").stdout
+    assert want in history.ask("--since=10h", "--html").stdout
+
+
 TWO_RUNTIMES = [past_run("a", 0, 0, 1), past_run("b", 0, 0, 1, runtime="go"), past_run("a", 0, 0, 1, namespace="other")]
 
 
@@ -128,6 +142,8 @@ def test_each_runtime_gets_a_report(tmp_path, words, want):
         pytest.param(HOURS, "-n nobody", "no Runs in the namespace nobody; name another", id="a wrong namespace"),
         pytest.param(HOURS, "runtime/go", "has the Runtime go; the Runs have py", id="a wrong Runtime"),
         pytest.param(HOURS, "--since 2026-02-01", "jobs are from 2026-01-01T00:00:00Z to", id="an empty period"),
+        pytest.param(HOURS, "--since 10m --until 20m", "no job was created", id="a period that ends first"),
+        pytest.param(HOURS, "--since 10m --pods 1", "no job was created", id="nothing to replay"),
         pytest.param(HOURS, "--since yesterday", "is not a duration or a time", id="no time"),
         pytest.param(HOURS, "--since 01/02/2026", "is not a duration or a time", id="a date with two meanings"),
         pytest.param(HOURS, "py", "is not one runtime/NAME", id="a bare name"),

@@ -4,12 +4,15 @@ import asyncio
 import re
 import signal
 from functools import partial
+from itertools import count
 from random import Random
 
 import pytest
+import yaml
 
 from berth.cli.output.terminal import Progress
 from berth_server.app.embedded.history import answer, replay, what_if
+from berth_server.placement.standing.manager import StandingManager
 from testkit.history import played
 from testkit.history.objects import PRIORITY, History, past_run, past_step, past_workflow, pods
 from testkit.queueing.shares import priority_class
@@ -114,8 +117,10 @@ def test_a_configuration_applies(tmp_path, config, want):
 @pytest.mark.parametrize(
     ("objects", "want"),
     [
-        pytest.param([past_run("a", 0, 0, 9, resources=GPU)], "requests 1 gpu.*add `pods`", id="no Pods"),
-        pytest.param([past_run("a", 0, resources=GPU), *pods(1)], "requests 1 gpu.*--since", id="still waiting"),
+        pytest.param([past_run("a", 0, 0, 9, resources=GPU)], "requests 1 gpu.*export `pods`", id="no Pods"),
+        pytest.param(
+            [past_run("a", 0, resources=GPU), BLOCKER, *pods(1)], "requests 1 gpu.*--since", id="still waiting"
+        ),
         pytest.param([past_run("a", 0, 0, 9, resources={"requests": {"runs": 2}}), *pods(3)], "2 runs", id="large"),
         pytest.param([past_run("a", 0, 0, 9, affinity=[1]), *pods(1)], "spec.affinity", id="an invalid spec"),
     ],
@@ -125,10 +130,63 @@ def test_work_that_can_never_start_is_refused(tmp_path, objects, want):
 
 
 @pytest.mark.parametrize(
+    ("run", "want"),
+    [
+        pytest.param(past_run("a", 0, 0, 9, runtime="go", resources=GPU), "Run ns/a could never", id="impossible work"),
+        pytest.param(past_run("a", 0, runtime="go"), "no Run of the Runtime ns/go has started", id="all still wait"),
+        pytest.param(past_run("a", 0, None, 90, runtime="go"), "no duration is known", id="all have given up"),
+    ],
+)
+def test_a_refused_runtime_gets_no_size_and_the_others_do(tmp_path, run, want):
+    result = History(tmp_path, [run, BLOCKER]).ask("--fewest-pods", "--allow-gaps", "-o", "yaml")
+    sizes = {each["runtime"]: each["fewestPods"] for each in yaml.safe_load_all(result.stdout)}
+    assert (sizes, result.exit_code) == ({"go": None, "py": 1}, 1)
+    assert want in result.stderr
+
+
+@pytest.mark.parametrize("value", ["w", ["w"], {"name": 3}, {"requests": 3}], ids=str)
+@pytest.mark.parametrize("field", ["workspace", "affinity", "resources", "timeout"])
+def test_a_run_that_failed_for_its_spec_does_no_harm(tmp_path, field, value):
+    failed = past_run("a", 0, None, 9, **{field: value})
+    assert shares(History(tmp_path, [failed, BLOCKER]).report("--pods=1")) == {1: 1}
+
+
+MONTHS = 90 * 86400
+
+
+@pytest.mark.parametrize(
+    "runs",
+    [
+        pytest.param([past_run("a", 0, 0, MONTHS), past_run("b", 1, 1, 9, pod="p1")], id="behind a function"),
+        pytest.param([past_run("a", 0, affinity=BESIDE_CACHE), past_run("b", MONTHS, MONTHS)], id="forgotten"),
+    ],
+)
+def test_a_wait_of_months_costs_few_checks(tmp_path, monkeypatch, runs):
+    checks = count()
+    check = StandingManager.check
+
+    async def counted_check(*arguments):
+        assert next(checks) < 400
+        await check(*arguments)
+
+    monkeypatch.setattr(StandingManager, "check", counted_check)
+    assert shares(History(tmp_path, runs).report("--pods=1")) == {1: 0.5}
+
+
+def test_a_large_run_gets_its_reservation_beside_a_forgotten_run(tmp_path):
+    forgotten = past_run("forgotten", -MONTHS, affinity=BESIDE_CACHE, team="a")
+    stream = [past_run(f"r{n}", 30 * n, 30 * n, 30 * n + 70, pod=f"p{n % 3}", team="a") for n in range(40)]
+    large = past_run("large", 45, 45, 50, pod="p3", resources={"requests": {"runs": 2}}, team="b")
+    assert waits_by_team(tmp_path, [forgotten, *stream, large, *pods(4, slots=2)], "--pods=1")["b"] < 450
+
+
+@pytest.mark.parametrize(
     ("objects", "want"),
     [
         pytest.param([past_run("a", 0, 0, 9, resources=GPU), *pods(1, gpu=1)], "Deleted Runs", id="Pods with a GPU"),
-        pytest.param([past_run("a", 0, None, 9, resources=GPU)], "median duration for 1 Run", id="it has given up"),
+        pytest.param(
+            [past_run("a", 0, None, 9, resources=GPU), BLOCKER], "median duration for 1 Run", id="it has given up"
+        ),
         pytest.param([past_run("a", 0, 0, 9, labels={PRIORITY: "x"})], "PriorityClass x", id="an unknown class"),
         pytest.param([past_run("a", 0, 0, 9, affinity=BESIDE_CACHE)], "could not start at all: a.", id="no cache"),
     ],

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -116,16 +117,11 @@ class Period(Frozen):
     def select(self, jobs: Sequence[PastJob]) -> list[PastJob]:
         """Return the jobs of the period, and as uncounted ones those that ran or waited beside them."""
         inside = [job for job in jobs if self.since <= job.created < self.until]
-        if len(inside) in (0, len(jobs)):
-            return inside
-        last_start = max(job.steps[-1].start for job in inside)
-        before = (job for job in jobs if job.created < self.since < job.end)
+        last_start = max((job.steps[-1].start for job in inside), default=-math.inf)
+        before = (job for job in jobs if job.created < self.since < min(job.end, self.until))
         after = (job for job in jobs if self.until <= job.created < last_start)
-        return [*map(_uncounted, before), *inside, *map(_uncounted, after)]
-
-
-def _uncounted(job: PastJob) -> PastJob:
-    return msgspec.structs.replace(job, is_counted=False)
+        uncounted = partial(msgspec.structs.replace, is_counted=False)
+        return [*map(uncounted, before), *inside, *map(uncounted, after)]
 
 
 def merged(spans: Iterable[Span]) -> list[Span]:

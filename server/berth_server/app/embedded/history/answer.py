@@ -24,6 +24,7 @@ __all__ = ["HistoryQuestion", "RecordSource", "StartError", "answer"]
 
 _TEAM_LABEL: Final = "berth.dev/team"
 _MOST_REPLAYED_RUNS: Final = 20_000
+_HAS_GAPS: Final = "a record with gaps is not replayed; close them, or add --allow-gaps for too hopeful figures"
 _DELETED: Final = (
     "Probably Runs have been deleted, as kruntimes' SDKs do with sessions."
     " To keep them, save `kubectl get runs -w -o json` for a day, and give that file and an export to --cluster."
@@ -63,8 +64,9 @@ def answer(
         raise StartError(f"there are no Runs {where}; {'name another with -n, or use -A' if origin.namespace else fix}")
     if question.kind != "runtime":
         return [_report_on_build(record, question, where)]
-    chosen = _choose_runtimes(record, question, where)
-    return [_PoolReport(record, jobs, period, question).make(config, progress) for jobs, period in chosen]
+    period = Period(_moment(question.since, record.now, -math.inf), _moment(question.until, record.now, math.inf))
+    chosen = _choose_runtimes(record, question, period, where)
+    return [_PoolReport(record, jobs, period, question).make(config, progress) for jobs in chosen]
 
 
 def _config_of(question: HistoryQuestion, note: Callable[[str], None]) -> Config:
@@ -80,8 +82,7 @@ def _config_of(question: HistoryQuestion, note: Callable[[str], None]) -> Config
     return replace(config, share_by=config.share_by and (question.team_label or config.share_by))
 
 
-def _choose_runtimes(record: PastRecord, question: HistoryQuestion, where: str) -> list[tuple[list[PastJob], Period]]:
-    period = Period(_moment(question.since, record.now, -math.inf), _moment(question.until, record.now, math.inf))
+def _choose_runtimes(record: PastRecord, question: HistoryQuestion, period: Period, where: str) -> list[list[PastJob]]:
     by_runtime = record.by_runtime()
     named = {key: jobs for key, jobs in by_runtime.items() if question.name in ("", key[1])}
     if not named:
@@ -89,7 +90,10 @@ def _choose_runtimes(record: PastRecord, question: HistoryQuestion, where: str) 
         raise StartError(f"no Run {where} has the Runtime {question.name}; the Runs have {runtimes}")
 
     selected = {key: period.select(jobs) for key, jobs in named.items()}
-    chosen = {key: jobs for key, jobs in selected.items() if jobs}
+    # A function from before the period has used slots in it, but leaves nothing to replay.
+    chosen = {
+        key: jobs for key, jobs in selected.items() if any(job.is_counted or not question.replays for job in jobs)
+    }
     if not chosen:
         times = [job.created for jobs in named.values() for job in jobs]
         first_and_last = f"the jobs are from {timestamp(min(times))} to {timestamp(max(times))}"
@@ -97,7 +101,7 @@ def _choose_runtimes(record: PastRecord, question: HistoryQuestion, where: str) 
     if question.pods and len(chosen) > 1:
         runtimes = joined(["/".join(key) for key in chosen])
         raise StartError(f"--pods is the size of one Runtime, and there are {runtimes}; add runtime/NAME and -n")
-    return [(jobs, period) for jobs in chosen.values()]
+    return list(chosen.values())
 
 
 def _moment(given: datetime | float | None, now: float, default: float) -> float:
@@ -171,10 +175,12 @@ class _PoolReport:
         self._check_record()
         replays, size = self._what_if(config, progress) if question.replays else ({}, {})
 
-        since = self._counted[0].created if self._period.since < self._jobs[0].created else self._period.since
-        until = min(self._period.until, max(job.end for job in self._counted))
-        plays = [self._summary(pool.pods, self._jobs, is_replay=False)]
-        plays += [self._summary(pods, jobs, is_replay=True) for pods, jobs in replays.items()]
+        since = max(self._period.since, self._jobs[0].created)
+        until = min(self._period.until, max(job.end for job in self._jobs))
+        plays = [
+            {"pods": pods} | figures.summary(jobs, self._period, question.within, is_replay=jobs is not self._jobs)
+            for pods, jobs in [(pool.pods, self._jobs), *replays.items()]
+        ]
         if question.has_timelines:
             all_jobs = [self._jobs, *replays.values()]
             last_end = max(job.end for jobs in all_jobs for job in jobs)
@@ -196,12 +202,9 @@ class _PoolReport:
             "notes": self._notes,
         }
 
-    def _summary(self, pods: int, jobs: Sequence[PastJob], *, is_replay: bool) -> JSON:
-        return {"pods": pods} | figures.summary(jobs, self._period, self._question.within, is_replay=is_replay)
-
     def _check_record(self) -> None:
         total = len(self._counted)
-        if not any(job.team for job in self._counted):
+        if not any(job.team for job in self._jobs):
             self._notes.append(f"No job has the label {self._record.team_label}. --team-label names another for teams.")
         if orphans := sum(map(self._record.lacks_workflow, self._counted)):
             remarks = self._notes if gaps.is_harmless(orphans, total) and orphans < total else self._gaps
@@ -221,12 +224,14 @@ class _PoolReport:
             self._notes.append(f"{waited}, {when}. A replay does not repeat that.")
 
     def _what_if(self, config: Config, progress: Callable[[str], None]) -> tuple[dict[int, list[PastJob]], JSON]:
-        """Return the jobs as they would have run at each size, and the fields about the fewest Pods."""
+        """Return the jobs as they would have run at each size, and the fields about the fewest Pods or a refusal."""
         from berth_server.app.embedded.history.what_if import WhatIf  # noqa: PLC0415 - loads the whole scheduler
 
         question = self._question
         what_if = WhatIf(self._record, self._jobs, self._pool, config, question.within, progress)
-        what_if.refuse_impossible_work()
+        size: JSON = {"fewestPods": None} if question.finds_size else {}
+        if refusal := what_if.why_no_replay():
+            return {}, size | {"refusal": refusal}
         if not self._gaps and what_if.beats_berth_itself(self._unexplained.jobs if self._unexplained else ()):
             self._gaps.append(
                 f"Berth placed these Runs, but their replay on the same number of Pods waits much less. {_DELETED}"
@@ -234,10 +239,9 @@ class _PoolReport:
                 " If the release or the pool's size has changed, leave out the time before with --since."
             )
         if self._gaps and not question.allows_gaps:
-            return {}, {"fewestPods": None} if question.finds_size else {}
+            return {}, size | {"refusal": _HAS_GAPS}
 
         replays = {pods: what_if.played_on(pods) for pods in question.pods or [self._pool.pods]}
-        size: JSON = {}
         if question.finds_size:
             fewest = what_if.fewest_pods()
             size = {"fewestPods": fewest, "isLowerBound": bool(self._gaps) or any(job.has_ttl for job in self._jobs)}

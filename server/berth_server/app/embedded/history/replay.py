@@ -175,6 +175,6 @@ class _Player:
         bind = self._stage.submit(job)
         await asyncio.wait([bind], timeout=patience)
         while step.pod and not bind.done() and self._stage.now() < self._last_end + patience:
-            await asyncio.wait([bind], timeout=patience)
+            await asyncio.wait([bind], timeout=max(self._last_end - self._stage.now(), patience))
         self._waiting[rival] -= 1
         return bind.done()

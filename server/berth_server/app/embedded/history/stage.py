@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -14,7 +14,6 @@ import msgspec
 from berth_server.api.ports import ObjectRef
 from berth_server.app.cluster_access import ClusterAccess
 from berth_server.app.components import build_kinds
-from berth_server.app.upkeep import upkeep
 from berth_server.app.wiring import build_parts
 from berth_server.config.file import OFF, Config, GroupsConfig, PodsConfig
 from berth_server.config.settings import Settings
@@ -33,9 +32,12 @@ from berth_server.objects.virtual_time import LoopClock
 from berth_server.objects.writes import PatchObject
 from berth_server.observability.logging import StdlibLog
 from berth_server.placement.context.updates import Update
+from berth_server.placement.standing.eligibility import PERIOD_SECONDS
 
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None)
 _DAY: Final = 86400
+_PAUSE_SHARE: Final = 0.05
+"""The pause between two checks of the standing reservations may grow to this share of the shortest wait."""
 
 
 class ReplayStage:
@@ -55,8 +57,9 @@ class ReplayStage:
         self._priorities = {each.metadata.name: each.priority().value for each in classes}
         self._active: set[str] = set()
         self._workspaces: set[str] = set()
-        self._binds: dict[str, asyncio.Future[None]] = {}
-        self._has_waiting_runs = asyncio.Event()
+        self._binds: dict[str, tuple[float, asyncio.Future[None]]] = {}
+        """The waiting Runs by name, the oldest first. Each has its creation, and a future that ends with its bind."""
+        self._has_new_run = asyncio.Event()
 
         config = replace(config, run_mode="schedule", pods=PodsConfig(mode="off"), groups=GroupsConfig(OFF))
         kinds = Kinds(build_kinds(_SETTINGS, config))
@@ -75,9 +78,9 @@ class ReplayStage:
         service = self._service
         await service.start()
         service.ingest.subscribe(self._note_bind)
-        checks = upkeep(service, self._queue, rescues=False, has_gauges=False, sleep=self._sleep_until_needed)
+        loops = service.follow(), service.timers.keep(), self._drive(), self._check_reservations()
         async with asyncio.TaskGroup() as group:
-            tasks = list(map(group.create_task, (service.follow(), service.timers.keep(), self._drive(), checks)))
+            tasks = list(map(group.create_task, loops))
             yield
             for task in tasks:
                 task.cancel()
@@ -89,13 +92,19 @@ class ReplayStage:
             await driver.step(wait=_DAY)
             await driver.wait_for_attempts()
 
-    async def _sleep_until_needed(self, seconds: float) -> None:
-        """The periodic checks serve only Runs that wait."""
-        await asyncio.sleep(seconds)
-        while not self._binds:
-            self._has_waiting_runs.clear()
-            await self._has_waiting_runs.wait()
-            await asyncio.sleep(seconds)
+    async def _check_reservations(self) -> None:
+        """Of the server's upkeep, only this decides who starts. Its pauses grow, because a Run may wait for months."""
+        while True:
+            await asyncio.sleep(PERIOD_SECONDS)
+            self._has_new_run.clear()
+            pause = None
+            if self._binds:
+                newest, _ = next(reversed(self._binds.values()))
+                pause = _PAUSE_SHARE * (self.now() - newest) - PERIOD_SECONDS
+                await self._service.scheduler.standing.check(self._queue)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await self._has_new_run.wait()
 
     def now(self) -> float:
         """Return the virtual time, in seconds since the epoch."""
@@ -114,28 +123,31 @@ class ReplayStage:
         if job.workflow and not runs:
             steps = [{"name": str(number), "runName": f"{name}-{number}"} for number in range(len(job.steps))]
             self._create(WORKFLOW_RUN, name, {"uid": name}, {}, {"jobs": {"job": {"steps": steps}}})
-        if "workspace" in spec:
-            self._provide_workspace(spec["workspace"].get("name", ""), metadata if job.workflow else {})
+        match spec:
+            case {"workspace": {"name": str(workspace)}} if workspace not in self._workspaces:
+                self._create_workspace(workspace, metadata if job.workflow else {})
 
         runs.append(f"{name}-{len(runs)}")
         self._create(RUN, runs[-1], metadata, spec, {})
         self._active.add(job.key)
-        self._has_waiting_runs.set()
-        return self._binds.setdefault(runs[-1], asyncio.Future())
+        self._has_new_run.set()
+        bind: asyncio.Future[None] = asyncio.Future()
+        self._binds[runs[-1]] = self.now(), bind
+        return bind
 
-    def _provide_workspace(self, name: str, metadata: JSON) -> None:
+    def _create_workspace(self, name: str, metadata: JSON) -> None:
         """A new workspace is bound by a hash, as kruntimes does it."""
-        if name not in self._workspaces:
-            self._workspaces.add(name)
-            status = {"phase": "Bound", "boundPod": f"p{crc32(name.encode()) % self._pool.pods}"}
-            self._create(WORKSPACES.name, name, metadata, {"runtime": self._pool.runtime}, status)
+        self._workspaces.add(name)
+        status = {"phase": "Bound", "boundPod": f"p{crc32(name.encode()) % self._pool.pods}"}
+        self._create(WORKSPACES.name, name, metadata, {"runtime": self._pool.runtime}, status)
 
     def _create(self, kind: str, name: str, metadata: JSON, spec: JSON, status: JSON) -> None:
         metadata = {"name": name, "namespace": self._pool.namespace, "generation": 1} | metadata
         self._store.load([{"kind": kind, "metadata": metadata, "spec": spec, "status": status}])
 
     def _note_bind(self, update: Update) -> None:
-        if update.after and update.after.assigned and (bind := self._binds.pop(update.after.name, None)):
+        if update.after and update.after.assigned and update.after.name in self._binds:
+            _, bind = self._binds.pop(update.after.name)
             bind.set_result(None)
 
     def pod_of(self, job: PastJob) -> str:

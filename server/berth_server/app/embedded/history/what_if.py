@@ -13,7 +13,6 @@ from berth.amounts import amount
 from berth.durations import span
 from berth_server.app.embedded.history.record import PastRecord
 from berth_server.app.embedded.history.replay import replay
-from berth_server.app.errors import StartError
 from berth_server.config.file import Config
 from berth_server.inspection.history import gaps
 from berth_server.inspection.history.jobs import PastJob, PastPool
@@ -44,20 +43,25 @@ class WhatIf:
         self._config = config
         self._within = within
         self._progress = progress
-        self._counted = sum(job.is_counted for job in jobs)
         self._played: dict[int, list[PastJob]] = {}
         roots = {job.root for job in jobs if job.root}
         of_same_workflows = (job for job in record.jobs if job.root in roots and job.namespace == pool.namespace)
         elsewhere = [job for job in of_same_workflows if not pool.has(job)]
         self._with_needs = sorted([*jobs, *elsewhere], key=lambda job: job.created)
 
-    def refuse_impossible_work(self) -> None:
-        """Raise StartError for a Run that no number of these Pods could start, unless it has given up by itself."""
+    def why_no_replay(self) -> str:
+        """Return why no number of these Pods would help, or "". A Run that has given up by itself does no harm."""
+        pool = self._pool
+        if not any(job.steps[0].pod for job in self._jobs):
+            return f"no Run of the Runtime {pool.namespace}/{pool.runtime} has started, so no duration is known"
         for job in self._jobs:
             first = job.steps[0]
             if not job.is_plain and (first.pod or first.is_unfinished) and (problem := self._why_impossible(job)):
-                fix = "leave it out with --since or --until" if self._pool.labels else "add `pods` to the export"
-                raise StartError(f"Run {job.namespace}/{first.name} could never start in a replay: {problem}; {fix}")
+                fix = (
+                    "leave it out with --since or --until" if pool.labels else "export `pods` while its Runtime has any"
+                )
+                return f"Run {job.namespace}/{first.name} could never start in a replay: {problem}; {fix}"
+        return ""
 
     def _why_impossible(self, job: PastJob) -> str:
         spec = parse_spec(msgspec.convert(job.spec, RunSpec))
@@ -115,12 +119,11 @@ class WhatIf:
 
     def _is_enough(self, pods: int) -> bool:
         """Too small a size is cheap to try, because its replay stops early."""
-        most_late = self._counted - math.ceil(_SHARE_IN_TIME * self._counted)
-        played = self._played.get(pods) or self._replay(pods, self._config, most_late)
-        if not played:
-            return False
-        self._played[pods] = played
-        return sum(map(self._is_late, played)) <= most_late
+        total = sum(job.is_counted for job in self._jobs)
+        most_late = total - math.ceil(_SHARE_IN_TIME * total)
+        if pods not in self._played and (played := self._replay(pods, self._config, most_late)):
+            self._played[pods] = played
+        return pods in self._played and sum(map(self._is_late, self._played[pods])) <= most_late
 
     def _is_late(self, job: PastJob) -> bool:
         return job.is_counted and job.wait > self._within
