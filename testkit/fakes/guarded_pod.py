@@ -22,9 +22,10 @@ from berth_server.guard.webhook import Webhook
 from berth_server.guard.work import GuardedRun
 from berth_server.kinds.run.objects import WorkflowRun
 from berth_server.kube.memory.edits import merge_patch
+from berth_server.objects.virtual_time import VirtualLoop
 from testkit.builders import step_of_job, workflow_of_job
 from testkit.fakes.log import NullLog
-from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
+from testkit.hold_faults.virtual_time import LoopClock
 
 NAME = "runtime-py-1"
 LABELS = {"runtime": "py", "app": "kruntimes-py", "pod-template-hash": "h"}

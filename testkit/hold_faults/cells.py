@@ -10,11 +10,12 @@ import berth
 from berth import sync
 from berth.client import connections
 from berth_server.api.ports import ObjectRef
+from berth_server.objects.virtual_time import VirtualLoop
 from testkit.hold_faults.faults import OUTAGE_SECONDS, VANISHED_REQUEST
 from testkit.hold_faults.lives import BLOCKED_SECONDS, MAIN_LIVES, OTHER_LIVES, TERM, Life
 from testkit.hold_faults.network import Channel
 from testkit.hold_faults.site import Site
-from testkit.hold_faults.virtual_time import InlineLoop, LoopClock, VirtualLoop
+from testkit.hold_faults.virtual_time import InlineLoop, LoopClock
 from testkit.pods import pod_json
 
 _LATENCY = 0.001

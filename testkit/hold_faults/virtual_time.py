@@ -1,30 +1,7 @@
-"""An event loop that never sleeps, and stand-ins for the clocks and the thread that would wait for real time."""
-
-import asyncio
-import selectors
+"""Stand-ins for the clocks and the thread that would wait for real time."""
 
 from berth_server.objects.clock import SECOND, SystemClock
 from testkit.builders import NOW
-
-
-class _JumpingSelector(selectors.SelectSelector):
-    now = 0.0
-
-    def select(self, timeout=None):
-        assert timeout is not None, "every task waits for something that will never happen"
-        self.now += timeout
-        return []
-
-
-class VirtualLoop(asyncio.SelectorEventLoop):
-    """Jumps to its next timer whenever no task can run. It does no I/O."""
-
-    def __init__(self):
-        self._jumping = _JumpingSelector()
-        super().__init__(self._jumping)
-
-    def time(self):
-        return self._jumping.now
 
 
 class LoopClock(SystemClock):

@@ -15,9 +15,10 @@ from berth_server.guard.work import GuardedRun
 from berth_server.kube.client.connection import Response
 from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.memory.edits import merge_patch
+from berth_server.objects.virtual_time import VirtualLoop
 from testkit.fakes.guarded_pod import LABELS, REPLICA_SET
 from testkit.fakes.log import NullLog
-from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
+from testkit.hold_faults.virtual_time import LoopClock
 
 BUDGET = "Cannot evict pod as it would violate the pod's disruption budget."
 

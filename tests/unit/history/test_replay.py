@@ -42,6 +42,11 @@ def test_more_pods_and_the_fewest(tmp_path):
         pytest.param([past_run("a", 0, 0, 9)], "", "on 1 Pod.", id="fewer than today"),
         pytest.param([past_run("a", 0, 0, 9, ttlSecondsAfterFinished=9)], "", "on at least 1 Pod.", id="a TTL"),
         pytest.param([past_run("a", 0, 0, 9, affinity=BESIDE_CACHE)], "", "On no number of Pods", id="no size"),
+        pytest.param([past_run("a", 0, 0, 9, affinity=BESIDE_CACHE)], "--within=1h", "On no number", id="nor later"),
+        pytest.param([past_run("a", 0, 0, 90), past_run("b", 9, None, 20)], "", "on 2 Pods.", id="one has given up"),
+        pytest.param(
+            [past_run("a", 0, 0, 90), past_run("b", 9, None, 20, resources=GPU)], "", "on 1 Pod.", id="as it had to"
+        ),
     ],
 )
 def test_the_sentence_about_the_size(tmp_path, runs, flags, want):
@@ -149,6 +154,11 @@ def test_a_refused_runtime_gets_no_size_and_the_others_do(tmp_path, run, want):
 def test_a_run_that_failed_for_its_spec_does_no_harm(tmp_path, field, value):
     failed = past_run("a", 0, None, 9, **{field: value})
     assert shares(History(tmp_path, [failed, BLOCKER]).report("--pods=1")) == {1: 1}
+
+
+def test_a_run_that_cannot_start_is_late_for_any_limit(tmp_path):
+    history = History(tmp_path, [past_run("a", 0, 0, 9, affinity=BESIDE_CACHE)])
+    assert shares(history.report("--pods=1", "--within=1h")) == {1: 0}
 
 
 MONTHS = 90 * 86400

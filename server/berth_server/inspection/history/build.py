@@ -11,20 +11,15 @@ def describe_build(
 ) -> JSON:
     """Follow the jobs that decided the end of `own`. `pools` has each Runtime's pool and all its jobs, by name."""
     path = _longest_path(own)
-    end = path[-1].end
-    created = min(created, path[0].created)
     rows = []
-    meanwhile = {
-        name: [job for job in jobs if job.end > created and job.created < end] for name, (_, jobs) in pools.items()
-    }
     for job in path:
         runtime = job.spec["runtime"]
-        pool, _ = pools[runtime]
+        pool, others = pools[runtime]
         names = {"job": job.name, "workflowRun": job.workflow, "runtime": runtime, "pod": job.steps[-1].pod}
         seconds = {"waitedSeconds": job.wait, "ranSeconds": round(sum(step.end - step.start for step in job.steps))}
-        rows.append(names | between(job.created, job.end) | seconds | holders(meanwhile[runtime], pool, waits_of(job)))
+        rows.append(names | between(job.created, job.end) | seconds | holders(others, pool, waits_of(job)))
 
-    whole = between(created, end)
+    whole = between(min(created, path[0].created), path[-1].end)
     totals = {part: sum(row[part] for row in rows) for part in ("waitedSeconds", "ranSeconds")}
     return whole | totals | {"betweenStepsSeconds": max(whole["seconds"] - sum(totals.values()), 0), "path": rows}
 

@@ -6,8 +6,9 @@ import pytest
 
 import berth
 from berth.client import connections, grants, groups, holding, placement, renewing, routes, transport, uids
+from berth_server.objects.virtual_time import VirtualLoop
 from testkit.fakes.scripted_server import ScriptedServer
-from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
+from testkit.hold_faults.virtual_time import LoopClock
 
 
 def pytest_asyncio_loop_factories():

@@ -157,8 +157,7 @@ class _PoolReport:
         self._gaps: list[str] = []
 
     def _keep_newest_runs(self) -> None:
-        in_period = (job for job in self._jobs if job.is_counted)
-        creations = [job.created for job in in_period for _ in job.steps]
+        creations = [job.created for job in self._jobs if job.is_counted for _ in job.steps]
         if len(creations) <= _MOST_REPLAYED_RUNS:
             return
         self._period = replace(self._period, since=creations[-_MOST_REPLAYED_RUNS])
@@ -177,15 +176,13 @@ class _PoolReport:
 
         since = max(self._period.since, self._jobs[0].created)
         until = min(self._period.until, max(job.end for job in self._jobs))
-        plays = [
-            {"pods": pods} | figures.summary(jobs, self._period, question.within, is_replay=jobs is not self._jobs)
-            for pods, jobs in [(pool.pods, self._jobs), *replays.items()]
-        ]
-        if question.has_timelines:
-            all_jobs = [self._jobs, *replays.values()]
-            last_end = max(job.end for jobs in all_jobs for job in jobs)
-            for play, jobs in zip(plays, all_jobs, strict=True):
-                play["timeline"] = figures.timeline(jobs, since, max(min(self._period.until, last_end), since + 1))
+        played = [(pool.pods, self._jobs), *replays.items()]
+        last_end = min(self._period.until, max(job.end for _, jobs in played for job in jobs))
+        plays: list[JSON] = []
+        for pods, jobs in played:
+            plays.append({"pods": pods} | figures.summary(jobs, self._period, question.within, is_replay=bool(plays)))
+            if question.has_timelines:
+                plays[-1]["timeline"] = figures.timeline(jobs, since, max(last_end, since + 1))
 
         return {
             "namespace": pool.namespace,

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 from datetime import datetime
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 
@@ -15,7 +15,6 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import micros
 
 _Time = Annotated[datetime, msgspec.Meta(tz=True)]
-_FIX: Final = "export the Run again with `kubectl get -o json`, or remove it"
 
 
 class PastSpec(RunSpec, frozen=True, rename="camel"):
@@ -53,7 +52,7 @@ class PastRun(Resource, frozen=True):
 
     def __post_init__(self) -> None:
         if problem := self._problem():
-            raise ValueError(f"{problem}; {_FIX}")
+            raise ValueError(f"{problem}; export the Run again with `kubectl get -o json`, or remove it")
 
     def _problem(self) -> str:
         status = self.status or PastStatus()

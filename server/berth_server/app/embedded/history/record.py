@@ -64,10 +64,10 @@ class PastRecord:
         self.now = max(self.now, run.newest_time)
         job_key, _step = job_and_step(metadata.labels)
         key = job_key or f"{metadata.uid or metadata.namespace + '.' + metadata.name}/"
-        step = _step_of(run)
         if key not in self._jobs:
             self._jobs[key] = _job_of(run, key)
         job = self._jobs[key]
+        step = _step_of(run)
         job.steps.append(step)
         job.is_placed_by_berth |= _scheduled(run).message == f"assigned to {step.pod}"  # kruntimes has other words
 

@@ -27,7 +27,7 @@ from berth_server.objects.virtual_time import VirtualLoop
 
 _INSTANT: Final = 0.001
 _STALL_SECONDS: Final = 600
-"""A Run is given up if nothing at all has run for this much longer than its recorded wait."""
+"""A Run is given up if nothing at all has run for this much longer than its recorded wait and `within`."""
 
 
 def replay(
@@ -37,6 +37,7 @@ def replay(
     config: Config,
     goes_on: Callable[[PastJob], bool] = lambda _job: True,
     *,
+    within: float = 0,
     may_skip: bool = True,
 ) -> list[PastJob]:
     """Return the pool's jobs with their new times. Those of other Runtimes only delay the jobs that need them.
@@ -59,7 +60,7 @@ def replay(
 
     async def play_all() -> None:
         stage = ReplayStage(pool, classes, config, origin=jobs[0].created)
-        player = _Player(stage, own, pool.pods * pool.slots if may_skip and is_simple else 0)
+        player = _Player(stage, own, pool.pods * pool.slots if may_skip and is_simple else 0, within)
         async with stage.scheduling():
             await _start_in_order(jobs, lambda job: play(job, player))
 
@@ -104,7 +105,8 @@ async def _start_in_order(jobs: Sequence[PastJob], play: Callable[[PastJob], Awa
 class _Player:
     """Plays the steps of each job. With no `quiet_jobs` it skips nothing."""
 
-    def __init__(self, stage: ReplayStage, jobs: Iterable[PastJob], quiet_jobs: int) -> None:
+    def __init__(self, stage: ReplayStage, jobs: Iterable[PastJob], quiet_jobs: int, within: float) -> None:
+        self._stall_seconds = within + _STALL_SECONDS
         self._stage = stage
         self._quiet_jobs = quiet_jobs
         steps = [step for job in jobs for step in job.steps]
@@ -170,7 +172,7 @@ class _Player:
     async def _await_start(self, job: PastJob, step: PastStep) -> bool:
         """Submit a Run, and return whether it gets a Pod. One that was withdrawn waits only as long as it did."""
         rival = self._stage.pod_of(job) or (self._stage.priority_of(job) if job.workflow else math.inf)
-        patience = step.start - step.created + (_STALL_SECONDS if step.pod else _INSTANT)
+        patience = step.start - step.created + (self._stall_seconds if step.pod else _INSTANT)
         self._waiting[rival] += 1
         bind = self._stage.submit(job)
         await asyncio.wait([bind], timeout=patience)
