@@ -157,7 +157,8 @@ class _PoolReport:
         self._gaps: list[str] = []
 
     def _keep_newest_runs(self) -> None:
-        creations = [job.created for job in self._jobs if job.is_counted for _ in job.steps]
+        in_period = (job for job in self._jobs if job.is_counted)
+        creations = [job.created for job in in_period for _ in job.steps]
         if len(creations) <= _MOST_REPLAYED_RUNS:
             return
         self._period = replace(self._period, since=creations[-_MOST_REPLAYED_RUNS])

@@ -147,7 +147,7 @@ class _Player:
             self._is_settled.clear()
             asyncio.get_running_loop().call_later(_INSTANT, self._is_settled.set)
         while self._unannounced:
-            self._stage.submit(self._unannounced.popitem()[1])
+            _bind = self._stage.submit(self._unannounced.popitem()[1])
         await self._is_settled.wait()
 
     def _is_slot_contested(self, job: PastJob) -> bool:
