@@ -71,6 +71,24 @@ def restricted_to(expected, actual):
     return actual
 
 
+def inlined(dump):
+    """Put each shared value in the place of its references. Later versions share more, and so number them anew."""
+
+    def resolve(value):
+        match value:
+            case {"$ref": index}:
+                return resolve(dump["shared"][index])
+            case {"$map": pairs} if all(isinstance(key, str) for key, _ in pairs):
+                return resolve(dict(pairs))
+            case dict():
+                return {key: resolve(each) for key, each in value.items()}
+            case list():
+                return list(map(resolve, value))
+        return value
+
+    return resolve({key: section for key, section in dump.items() if key != "shared"})
+
+
 def mark_reserved(entries, lists):
     """Correct the stored list: releases up to 0.4.0 showed a reserved item or group as if it still lacked a place."""
     reservations, groups = (lists.get(what, {}).get(what, ()) for what in ("reservations", "groups"))
@@ -155,7 +173,7 @@ async def test_format_2_is_read_whole(name):
     for related in original["related"]:
         if related["kind"] == "PersistentWorkspace":
             related["value"] = {key: value for key, value in related["value"].items() if key not in MIGRATED_AWAY}
-    assert restricted_to(original, json.loads(text)) == original
+    assert restricted_to(inlined(original), inlined(json.loads(text))) == inlined(original)
 
 
 @pytest.mark.parametrize(

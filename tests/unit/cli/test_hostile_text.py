@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from berth.cli import main
 from berth.embedded import serving
 from testkit.cli import NO_FILE
+from testkit.history.objects import PRIORITY, TEAM, past_run
 
 BAD = "x\x1b[2J\x9b2J\x07\u202e\r\nforged<script>"
 RUNNING, WAITING, FITTING = (f"pod/{state}{BAD}" for state in ("running", "waiting", "fitting"))
@@ -27,6 +28,7 @@ QUESTIONS = {
     "reserve": [(FITTING, BAD)],
     "bind": [(FITTING, BAD)],
     "release": [(BAD,)],
+    "history": [(), ("--pods=1",), (f"run/late{BAD}",), ("--html",)],
     "top": [("--once",)],
     "watch": [("decisions", "--once")],
     "doctor": [()],
@@ -35,6 +37,7 @@ QUESTIONS = {
     "replay": [("dump.json",)],
     "workload": [("lint", "group.json")],
 }
+OWN_SOURCES = {"replay": (), "workload": (), "history": ("--cluster", "past.json")}
 SERVERS_AND_SCRIPTS = {"ui", "demo", "completion"}
 
 
@@ -65,7 +68,12 @@ def write_files(folder):
         thing(BAD, BAD, apiVersion="a.b/v1"),
     ]
     group = [thing("PodGroup", BAD, apiVersion="scheduling.k8s.io/v1beta1", spec={BAD: BAD})]
-    for name, objects in {"cluster": cluster, "new": new, "group": group}.items():
+    labels = {TEAM: BAD, PRIORITY: BAD}
+    past = [
+        past_run(name + BAD, 0, start, start + 99, pod=BAD, labels=labels, namespace=BAD, runtime=BAD)
+        for name, start in (("first", 0), ("late", 99))
+    ]
+    for name, objects in {"cluster": cluster, "new": new, "group": group, "past": past}.items():
         (folder / f"{name}.json").write_text("\n".join(map(json.dumps, objects)))
 
 
@@ -96,7 +104,7 @@ async def test_every_verb_in_every_format(tmp_path, monkeypatch, verb):
     for words in QUESTIONS[verb]:
         for output in formats_of(verb, words):
             async with serving("cluster.json") as address:
-                source = () if verb in ("replay", "workload") else ("--server", address)
+                source = OWN_SOURCES.get(verb, ("--server", address))
                 result = await asyncio.to_thread(run, verb, *words, *output, *source)
             assert result.exit_code in (0, 3) or result.stdout, (words, output, result.output)
             lines = result.output.split("\n")

@@ -213,7 +213,9 @@ def test_a_replay_takes_the_newest_runs(tmp_path, monkeypatch, flags, want_jobs)
     assert any("the newest 4 of the 6 Runs" in note for note in report["notes"]) == (not flags)
 
 
-def test_an_interrupt_ends_a_replay(tmp_path, monkeypatch):
+def test_an_interrupt_ends_a_replay(tmp_path, monkeypatch, request):
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background ignores it
+    request.addfinalizer(partial(signal.signal, signal.SIGINT, before))
     lines = []
 
     def interrupt(_progress, line):
