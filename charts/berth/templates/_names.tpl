@@ -102,7 +102,7 @@ true
 
 {{/* The Secret that the chart creates for the metrics that name tenants. Empty if it needs none. */}}
 {{- define "berth.namesTokenSecret" -}}
-{{- $pools := dig "kinds" "run" "poolMetrics" .Values.kinds.run.poolMetrics (.Values.config | default dict) -}}
+{{- $pools := dig "poolMetrics" .Values.kinds.run.poolMetrics (((.Values.config).kinds).run | default dict) -}}
 {{- if and $pools .Values.metrics.enabled (not .Values.metrics.tokenSecretName) (not .Values.metrics.publicNames) -}}
 {{ include "berth.fullname" . }}-metrics-token
 {{- end -}}
