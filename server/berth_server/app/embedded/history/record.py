@@ -148,9 +148,11 @@ class PastRecord:
 
     def builds_named(self, kind: str, name: str) -> Iterator[tuple[str, float, list[PastJob]]]:
         """Yield the namespace, the creation and the jobs of each such Run, or WorkflowRun with those that it calls."""
-        for job in self.jobs if kind == "run" else ():
-            for step in (step for step in job.steps if step.name == name):
-                yield job.namespace, step.created, [structs.replace(job, steps=[step])]
+        if kind == "run":
+            for job in self.jobs:
+                for step in job.steps:
+                    if step.name == name:
+                        yield job.namespace, step.created, [structs.replace(job, steps=[step])]
         for uid, workflow in self._workflows.items():
             if kind == "workflowrun" and workflow.metadata.name == name:
                 keys = set(self._with_called_jobs(key for key, _ in self._jobs_of(uid)))

@@ -151,10 +151,11 @@ class _Player:
         await self._is_settled.wait()
 
     def _is_slot_contested(self, job: PastJob) -> bool:
+        if not self._quiet_jobs:
+            return True
         pod = self._stage.pod_of(job)
         priority = self._stage.priority_of(job)
-        rivals = (rival == pod if isinstance(rival, str) else rival > priority for rival in +self._waiting)
-        return not self._quiet_jobs or any(rivals)
+        return any(rival == pod if isinstance(rival, str) else rival > priority for rival in +self._waiting)
 
     async def _play_step(self, job: PastJob, step: PastStep) -> PastStep:
         stage = self._stage

@@ -184,8 +184,10 @@ class ReplayStage:
         """Delete the job's objects, which frees its slot."""
         self._active.discard(job.key)
         runs = self._runs.pop(job.key, [])
-        for kind in (WORKFLOW_RUN, WORKSPACES.name) if job.workflow and runs else ():
-            await self._store.delete(ObjectRef(kind, self._pool.namespace, runs[0].partition("-")[0]))
+        if job.workflow and runs:
+            job_name = runs[0].partition("-")[0]
+            for kind in (WORKFLOW_RUN, WORKSPACES.name):
+                await self._store.delete(ObjectRef(kind, self._pool.namespace, job_name))
         for name in runs:
             self._binds.pop(name, None)
             await self._store.delete(ObjectRef(RUN, self._pool.namespace, name))
