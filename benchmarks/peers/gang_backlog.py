@@ -1,4 +1,12 @@
-"""Races Berth against kube-scheduler on a full GPU cluster with waiting jobs. Exits with 1 if a limit is violated."""
+"""Races Berth against kube-scheduler on a full GPU cluster with waiting jobs. Exits with 1 if a limit is violated.
+
+- 96 Nodes have 8 GPUs each, in six racks and two zones. About every 5 s, a small Pod arrives for two other Nodes.
+- A quarter of the jobs are one Pod. The others have 2 to 64 workers: anywhere, in one rack, or with a launcher in one
+  zone. There are three priorities, and no two jobs request the same.
+- Durations are log-normal, with a median of five minutes. Members end one by one, and a new job follows each start.
+- Each scheduler gets a new API server with the same jobs, and the settings of the package. Neither preempts.
+- The measurement begins 40 s after the first pass over the backlog, and takes 240 s.
+"""
 
 import argparse
 import asyncio

@@ -29,6 +29,17 @@ Every machine checks these invariants, at the times in brackets:
 WAKE skips a tree with a cancelled member that still runs, and a tree of several children of which one has its own
 topology key: in those, less free capacity can make the greedy order succeed.
 
+`python -m testkit.machine --machine NAME 0-99` runs a further machine, with the same faults:
+
+- `declared` adds gangs without the Workload API.
+- `preemption`: Pods and gangs preempt each other, victims terminate slowly or never, and the leader dies between two
+  evictions. Its `safety.py` and `liveness.py` list the invariants.
+- `claims`: Every Pod has a claim. Claims are replaced and shared, another scheduler takes a volume, and PreBind times
+  out.
+- `holds`: Preemption, standing reservations, failed writes, claims and gangs occur at once, and controllers replace
+  every victim.
+- `callers`: Callers wait in line, renew, transfer and bind, while connections break and leaders die.
+
 The further machines also check ONCE, STEER, PROGRESS, RELY and TURN of ARCHITECTURE.md, and these:
 
 - CLAIM: No volume or exclusive device is assumed for two claims, or written for a second one. A write that may still be
