@@ -48,19 +48,31 @@ async def test_a_team_with_most_slots_gives_way_to_one_without(teams, old_spec, 
 
 
 @pytest.mark.parametrize(
-    ("last_mode", "want_due"),
+    "mode", [{"function": {}}, {"function": {"idleTimeoutSeconds": 60}}, {"task": {}}], ids=["endless", "idle", "task"]
+)
+@pytest.mark.parametrize(
+    ("rivals", "want_passing"),
     [
-        pytest.param({"function": {}}, True, id="only functions that never end"),
-        pytest.param({"function": {"idleTimeoutSeconds": 60}}, False, id="one ends when it is idle"),
-        pytest.param({"task": {}}, False, id="one is a task"),
+        pytest.param("bcbcbc", 2, id="two teams alternate"),
+        pytest.param("bcdbcd", 3, id="a third team comes late"),
+        pytest.param("bcdefghijklmn", 10, id="new teams keep coming"),
     ],
 )
-async def test_a_team_gives_way_only_if_it_will_shrink(last_mode, want_due):
-    modes = [{"function": {}}] * 6 + [last_mode]
-    running = [team_run(f"running-{number}", "a", on=GPU_POD, mode=mode) for number, mode in enumerate(modes)]
-    harness = await driven(GPU_POD, *running, team_run("c", "c", on=GPU_POD), team_run("old", "a", age=900), NEW)
+async def test_a_team_that_does_not_shrink_lets_each_other_team_pass_once(mode, rivals, want_passing):
+    """Seven slots stay in use. Two rivals always wait for the eighth."""
+    running = [team_run(f"running-{number}", "a", on=GPU_POD, mode=mode) for number in range(7)]
+    harness = await driven(GPU_POD, *running, team_run("eighth", "z", on=GPU_POD), team_run("old", "a", age=900))
     await checked_for(harness, 300)
-    assert harness.service.queue.shares.is_due("ns/old") == want_due
+    harness.put(team_run("first", rivals[0]))
+    order = ["eighth"]
+    for number, team in enumerate(rivals[1:]):
+        harness.put(team_run(f"rival-{number}", team))
+        await harness.drive()
+        await checked_for(harness, 1)
+        await harness.delete("Run", order[-1])
+        await harness.drive()
+        order += [name for name in scheduled(harness) if name not in order]
+    assert order[1:].index("old") == want_passing
 
 
 async def test_a_team_is_due_again_once_the_other_has_a_slot():
