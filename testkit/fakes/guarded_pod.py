@@ -71,11 +71,13 @@ class World:
         self.events = []
         self.registry = CollectorRegistry()
         self.view = GuardView(self, self.clock)
-        self.upkeep = Upkeep(self, self.view, self.clock, NullLog(), GuardMetrics(self.registry), events=True)
+        metrics = GuardMetrics(self.registry)
+        self.upkeep = Upkeep(self, self.view, self.clock, NullLog(), metrics, events=True, timeout=300)
         self.watches_end = asyncio.Event()
         self.restart(timeout=300)
 
     def restart(self, timeout):
+        self.upkeep._timeout = timeout
         admission = Admission(self, self.view, self.clock, NullLog(), timeout)
         self.webhook = Webhook(admission, lambda: b"secret", lambda: self.view.is_complete)
 
@@ -106,9 +108,9 @@ class World:
         run = msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun)
         self.view.apply(run, is_gone=is_gone)
 
-    def set_spec(self, spec, **status):
-        """Report the Run `a` with this spec."""
-        metadata = {"namespace": "data", "name": "a", "uid": "a"}
+    def set_spec(self, spec, name="a", **status):
+        """Report a Run with this spec."""
+        metadata = {"namespace": "data", "name": name, "uid": name}
         status = {"phase": "Running", "assignedPod": NAME, **status}
         self.view.apply(msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, GuardedRun))
 
@@ -164,12 +166,16 @@ class World:
             raise NotFoundError(name)
         return msgspec.convert(self.pod, GuardedPod)
 
-    async def write(self, _pod, mark):
+    async def write(self, pod, mark):
         await asyncio.sleep(self.write_seconds)
         if self.faults:
             raise self.faults.pop()
         self.writes += 1
-        self.change({"metadata": mark.as_metadata()})
+        patch = {"metadata": mark.as_metadata()}
+        if pod.metadata.name == self.pod["metadata"]["name"]:
+            self.change(patch)
+        else:
+            self.add_sibling(pod.metadata.name, patch)
 
     async def delete(self, _pod=None):
         if self.faults:

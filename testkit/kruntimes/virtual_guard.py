@@ -27,7 +27,8 @@ class VirtualGuard:
         self._view = GuardView(self, clock)
         self._marking = Marking(self, self._view, clock, timeout=None)
         self._admission = Admission(self, self._view, clock, NullLog(), timeout=None)
-        self._upkeep = Upkeep(self, self._view, clock, NullLog(), GuardMetrics(CollectorRegistry()), events=False)
+        metrics = GuardMetrics(CollectorRegistry())
+        self._upkeep = Upkeep(self, self._view, clock, NullLog(), metrics, events=False, timeout=None)
         cluster.kruntimes.others.append(self)
         cluster.api.status_webhooks.append(self._review_status)
 

@@ -11,6 +11,7 @@ from berth_server.guard.cluster import GuardClient
 from berth_server.guard.mark import GuardedPod, Mark, is_running, is_runtime_pod, mark_of
 from berth_server.guard.shared_read import start_shared
 from berth_server.guard.view import GuardView
+from berth_server.guard.work import Work
 from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.frozen import Frozen
 
@@ -160,9 +161,7 @@ class Marking:
         stored = mark_of(pod)
         if stored.is_released:
             return stored
-        longest = max((work.timeout for work in self._view.work_on(pod, is_rollout=True)), default=0)
-        seconds = self._timeout or max(_DELETION_SECONDS, min(longest, _LONGEST_RUN_SECONDS))
-        return Mark(deadline=now + round(seconds * SECOND), is_released=True)
+        return mark_for_release(self._view.work_on(pod, is_rollout=True), now, self._timeout)
 
     async def _check_surplus(self, pod: GuardedPod) -> None:
         """Raise MustStayError unless the ReplicaSet has enough Pods without this one.
@@ -178,6 +177,13 @@ class Marking:
     def _count_others_that_stay(self, pod: GuardedPod) -> int:
         siblings = self._view.replicas.get(pod.controller, set())
         return len(siblings) - len(siblings & {pod.key, *self._releasing})
+
+
+def mark_for_release(work: list[Work], now: int, timeout: float | None) -> Mark:
+    """Return the mark of a Pod that is released now with this work. `timeout` is as for `Marking`."""
+    longest = max((each.timeout for each in work), default=0)
+    seconds = timeout or max(_DELETION_SECONDS, min(longest, _LONGEST_RUN_SECONDS))
+    return Mark(deadline=now + round(seconds * SECOND), is_released=True)
 
 
 class _RepeatedRemovals:

@@ -78,15 +78,56 @@ async def test_the_operators_timeout_replaces_that_of_a_run(world):
     assert await minutes_until_gone(world, DELETION) == 5
 
 
-@pytest.mark.parametrize(("bystander", "want_minutes"), [("Succeeded", 0), ("Running", 120)])
+@pytest.mark.parametrize(
+    ("bystander", "limit", "want_minutes", "want_writes"),
+    [
+        pytest.param({}, None, 60, 2, id="a hung task"),
+        pytest.param(IDLING, None, 60, 2, id="a function in use"),
+        pytest.param({"timeout": "90m"}, None, 90, 2, id="a shorter timeout"),
+        pytest.param({"timeout": "2h"}, None, 120, 1, id="the same timeout"),
+        pytest.param({}, 5400, 90, 1, id="the operator's timeout"),
+        pytest.param(ENDLESS, None, 0, 1, id="nothing to await"),
+    ],
+)
 @in_virtual_time
-async def test_the_deadline_stays_when_the_run_that_set_it_ends_early(world, bystander, want_minutes):
-    world.restart(timeout=None)
+async def test_the_timeout_of_a_finished_run_keeps_no_pod(world, bystander, limit, want_minutes, want_writes):
+    world.restart(timeout=limit)
     world.set_spec({"timeout": "2h"})
-    world.set_run("b", bystander)
+    world.set_spec(bystander, "b")
     assert await world.ask(DELETION)
     world.set_spec({"timeout": "2h"}, phase="Succeeded")
-    assert await minutes_until_gone(world, DELETION) == want_minutes
+    assert (await minutes_until_gone(world, DELETION), world.writes) == (want_minutes, want_writes)
+
+
+@in_virtual_time
+async def test_a_replica_whose_watch_lacks_the_long_run_leaves_the_deadline_alone(world):
+    world.restart(timeout=None)
+    world.set_run("b")
+    world.set_spec({"timeout": "2h"})
+    assert await world.ask(DELETION)
+    world.set_spec({"timeout": "2h"}, phase="Pending")
+    world.behind = {"Run"}
+    await asyncio.sleep(60)
+    world.set_spec({"timeout": "2h"})
+    world.behind = set()
+    assert await minutes_until_gone(world, DELETION) == 119
+
+
+@pytest.mark.parametrize(
+    ("spec", "removal", "want_events"),
+    [
+        pytest.param(IDLING, DELETION, ["WaitingForRuns", "RunsLost"], id="it was awaited"),
+        pytest.param(IDLING, EVICTION, [], id="a drain"),
+        pytest.param(ENDLESS, DELETION, [], id="it never ends"),
+        pytest.param(IDLING | {"retryPolicy": TWICE}, DELETION, [], id="it starts again"),
+    ],
+)
+@in_virtual_time
+async def test_a_function_counts_as_lost_if_the_guard_has_waited_for_it(world, spec, removal, want_events):
+    world.set_spec(spec)
+    await minutes_until_gone(world, removal)
+    await asyncio.sleep(2)
+    assert (world.events, world.lost) == (want_events, want_events.count("RunsLost"))
 
 
 @in_virtual_time
