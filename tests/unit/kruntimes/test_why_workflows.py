@@ -326,6 +326,14 @@ async def test_the_run_starts_when_the_remedy_says(steps, waiting, want_remedy):
         assert cluster.kruntimes.phases()[name] != "Pending"
 
 
+@pytest.mark.parametrize(("pods", "slots"), [(1, 2), (2, 1)], ids=["on the same Pod", "on another Pod"])
+async def test_the_end_of_a_task_is_proposed_before_the_end_of_a_job(pods, slots):
+    async with virtual_cluster(pods=pods, slots=slots) as cluster:
+        await create(cluster, workflow_run("first", a=job(20, 99)), task("beside", "sleep 50"), function("second"))
+        remedies = (await explain(cluster.berth, "second")).would_fit_if
+        assert [remedy for remedy in remedies if remedy.startswith("the end")] == [f"the end of 1 Run on p{pods}"]
+
+
 async def test_the_remedy_for_an_idle_kept_slot_is_the_end_of_its_job():
     async with virtual_cluster(pods=1, slots=1) as cluster:
         await keep_a_slot(cluster)
