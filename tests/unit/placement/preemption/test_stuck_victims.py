@@ -59,6 +59,35 @@ async def test_where_a_preemptor_evicts_after_a_victim_hangs(preemptor, other_pr
     assert await victims_until_placed(berth, hangs) == want_victims
 
 
+def running_gang(**spec):
+    members = (member_pod(f"b{number}", "bystander", on="b") for number in range(6))
+    return [node_json("b", cpu="6"), pod_group("bystander", 6, **spec), *members]
+
+
+@pytest.mark.parametrize("preemptor", [POD, gang(1)], ids=["a Pod", "a gang"])
+@pytest.mark.parametrize(
+    ("elsewhere", "victims_there"),
+    [
+        pytest.param(running_gang(disruptionMode={"all": {}}), 6, id="a gang that is evicted whole"),
+        pytest.param(running_gang(), 1, id="a gang that would lose its minimum"),
+        pytest.param(
+            [node_json("b", cpu="1"), *(pod_json(f"b{number}", on="b", cpu="250m") for number in range(4))],
+            4,
+            id="several small Pods",
+        ),
+    ],
+)
+@pytest.mark.parametrize("hangs", [only_the_first, on_a], ids=["one stuck Pod", "a sick Node"])
+async def test_only_a_second_stuck_pod_justifies_stopping_more_pods(preemptor, elsewhere, victims_there, hangs):
+    berth = await Preempting(*full_node("a"), *elsewhere, *preemptor).start()
+    assert await victims_until_placed(berth, hangs) == ("aa" + "b" * victims_there if hangs is on_a else "aa")
+
+
+async def test_a_preemptor_keeps_the_room_that_its_other_victims_have_freed():
+    berth = await Preempting(*full_node("a"), *full_node("b"), pod_json("p0", cpu="4", priority=100)).start()
+    assert await victims_until_placed(berth, only_the_first) == "aaaaa"
+
+
 @pytest.mark.parametrize("preemptor", [POD, gang(1)], ids=["a Pod", "a gang"])
 async def test_pods_that_others_have_deleted_do_not_make_a_node_sick(preemptor):
     finalized = [pod_json(name, on="a", cpu="0") for name in "xy"]
