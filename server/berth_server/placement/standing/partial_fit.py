@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 
+import numpy as np
 from typing_extensions import override
 
 from berth_server.groups.algorithm.bounds import regions_large_enough
@@ -16,7 +18,9 @@ from berth_server.placement.groups.rejections import blocking_refusals
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.planner import ContextWithExclusions
 from berth_server.placement.standing.recipients import Recipient
+from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
+from berth_server.state.pool import Columns, Int64s
 from berth_server.state.trial import Trial
 
 
@@ -58,6 +62,7 @@ class _InLargeDomains(ContextWithExclusions):
     def __init__(self, reader: Reader, recipient: Recipient, pause: Pause, excluded: frozenset[str]) -> None:
         super().__init__(reader, Trial(reader.state), pause, excluded)
         self._trees = Trees(reader)
+        self._counted: tuple[Columns, Int64s] | None = None
         self._real_groups = {group.uid: group for group in groups_in(recipient.tree)}
         gang = reader.state.kept_places.waiting_gangs.get(recipient.entry.uid)
         self._new_nodes = [each for each in reader.state.candidates.values() if gang and each.created > gang.new_after]
@@ -68,9 +73,27 @@ class _InLargeDomains(ContextWithExclusions):
         if not group.key:
             return regions
         # Excluded candidates count too, because the items that they are promised to will end.
-        large = set(regions_large_enough(self._trees.context(""), self._real_groups[group.uid], region))
+        real_group = self._real_groups[group.uid]
+        large = set(regions_large_enough(self._trees.context(""), real_group, region, self._capacity_of))
         growing = {topology_value(node, group.key, self._state.related) for node in self._new_nodes}
         return [each for each in regions if not large or each in large or dict(each)[group.key] in growing]
+
+    def _capacity_of(self, columns: Columns) -> Int64s:
+        """This takes a pass over all Pods, so it is repeated only if a Node has come or gone during a pause."""
+        if self._counted is None or self._counted[0] is not columns:
+            self._counted = columns, _capacity_beside_daemons(self._state, columns)
+        return self._counted[1]
+
+
+def _capacity_beside_daemons(state: ClusterState, columns: Columns) -> Int64s:
+    """Return what each Node can ever offer. The Pods of DaemonSets and static Pods never leave it."""
+    capacity = columns.capacity.copy()
+    for row, uid in enumerate(columns.uids):
+        daemons = (item for item in state.items_placed_on(uid) if item.is_daemon and not item.terminating)
+        for resource, amount in chain.from_iterable(daemon.requests for daemon in daemons):
+            if resource in columns.resources:
+                capacity[columns.resources[resource], row] -= amount
+    return np.maximum(capacity, 0)
 
 
 async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:

@@ -74,6 +74,37 @@ async def test_small_pods_go_to_the_rack_that_can_never_hold_the_gang(things, ch
     assert set(await nodes_of_small_pods(harness)) <= {"bx1", "bx2"}
 
 
+def resident(node, owner, **requests):
+    reference = {"apiVersion": "apps/v1", "kind": owner, "name": "agent", "uid": "agent", "controller": True}
+    return merge_patch(pod_json(f"agent-{node}", on=node, **requests), {"metadata": {"ownerReferences": [reference]}})
+
+
+@pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param(IN_A_RACK, id="one group"),
+        pytest.param([composite("c", 1, key="zone"), *gang(8, parent="c", key=RACK)], id="a tree"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("others", "want"),
+    [
+        pytest.param([resident("bx1", "DaemonSet", cpu="100m")], "ax", id="the Pod of a DaemonSet"),
+        pytest.param([resident("bx1", "Node", cpu="100m")], "ax", id="a static Pod"),
+        pytest.param([resident("bx1", "DaemonSet", cpu="5", memory="999Ti")], "ax", id="more than its Node has"),
+        pytest.param([resident("bx1", "Job", cpu="100m")], "bx", id="a Pod that will end"),
+        pytest.param(
+            [resident("bx1", "Job", cpu="1"), resident("bx2", "DaemonSet", cpu="0")],
+            "bx",
+            id="the Pod of a DaemonSet that leaves enough",
+        ),
+    ],
+)
+async def test_a_rack_is_too_small_if_pods_that_never_leave_make_it_so(things, others, want):
+    harness = await waiting(*BUSY_RACK, *racks(bx1=4, bx2=4), *others, *things)
+    assert {node[:2] for node in partial_fit(harness)} == {want}
+
+
 async def test_a_zone_whose_racks_are_each_too_small_cannot_hold_the_tree():
     tree = [composite("c", 1, key="zone"), *gang(8, parent="c", key=RACK)]
     assert partial_fit(await waiting(*BUSY_RACK, *racks(bx1=6, by1=6), *tree)) == {"ax1", "ax2"}
