@@ -67,7 +67,10 @@ async def test_a_team_s_only_wait_reaches_the_panels_and_the_alert(chart, new_cl
     metrics = f"127.0.0.1:{free_port()}"
     flags = "--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path)
     ports = "--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", metrics
-    with process(*flags, *ports, *PATIENT_LEASE) as server:
+    names = [
+        each.replace("/etc/berth/metrics", str(tmp_path)) for each in rendered.container["args"] if "token" in each
+    ]
+    with process(*flags, *names, *ports, *PATIENT_LEASE) as server:
         server.until("leading")
         with scraping(tmp_path, metrics, token, hastened(monitoring["PrometheusRule"]["spec"])) as prometheus:
             async with admin(cluster) as api:

@@ -82,6 +82,10 @@ spec:
             # An IPv6 address needs the brackets, and an IPv4 address may have them.
             - --advertise=[$(POD_IP)]:50051
             {{- end }}
+            {{- if include "berth.namesTokenSecret" . }}
+            # Not in the ConfigMap: a Pod of the previous release reads that too, and would refuse to restart.
+            - --metrics-names-token-file=/etc/berth/metrics/token
+            {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
