@@ -30,7 +30,7 @@ groups:
         annotations:
           summary: Berth has work but binds nothing, because its attempts fail.
           description: >-
-            `berth get pending -A` and Berth's log have the reason. Check Berth's rights, admission policies and webhooks
+            `berth why -A` and Berth's log have the reason. Check Berth's rights, admission policies and webhooks
             on bindings, and custom plugins.
           runbook: docs/tasks/alerts.md#berthbindsnothing
       - alert: BerthFails
