@@ -256,7 +256,9 @@ async def test_a_memory_limit_that_is_too_low_for_the_cluster(shared_cluster, mo
 @pytest.mark.slow
 async def test_a_missing_driver_is_named_until_it_is_back(shared_cluster: Cluster) -> None:
     async with admin(shared_cluster) as api:
-        lease = "--lease-namespace", await api.new_namespace()
+        namespace = await api.new_namespace()
+        await api.create(run_manifest(namespace, "waits"))
+    lease = "--lease-namespace", namespace
     flags = "--kubeconfig", str(shared_cluster.kubeconfig()), *lease, "--driver", "off", "--log-format", "json"
 
     async def until_named(*, is_named):
@@ -269,3 +271,15 @@ async def test_a_missing_driver_is_named_until_it_is_back(shared_cluster: Cluste
         await until_named(is_named=True)
         with process("--target", address, verb="drive"):
             await until_named(is_named=False)
+
+
+@pytest.mark.parametrize(("writer", "want"), [("holder", True), ("crashed", False)])
+async def test_only_the_holder_of_the_lease_can_miss_its_driver(shared_cluster: Cluster, writer, want) -> None:
+    """A leader of 0.13.0 leaves the annotation of its predecessor."""
+    async with admin(shared_cluster) as api:
+        namespace = await api.new_namespace()
+        await lease_of(api, namespace, "berth", "holder", seconds_ago=0)
+        path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/berth"
+        change = {"metadata": {"annotations": {"berth.dev/no-driver": writer}}}
+        await api.send("PATCH", path, change, content_type="application/merge-patch+json")
+    assert ("failed   driver" in (await doctor(shared_cluster, "--lease-namespace", namespace))[1]) == want

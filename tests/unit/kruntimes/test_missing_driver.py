@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from berth.no_driver import DRIVER_IS_MISSING
+from berth_server.api.requests import PlanRequest
 from berth_server.inspection.pools import gauges
 from berth_server.placement.context.drivers import MISSING_SECONDS
 from testkit.builders import ago, run, runtime_pod
@@ -51,10 +52,50 @@ async def test_the_scaler_gets_only_pods_that_would_help(seconds, driver, want_p
     assert harness.metric("berth_pool_waiting_runs", **POOL) == 3
 
 
+CALLS = {
+    "Reserve": lambda harness: harness.reserve("a"),
+    "Plan": lambda harness: harness.plan("a"),
+    "PlanBatch": lambda harness: harness.service.plan_batch([PlanRequest(harness.run("a"), "me")]),
+}
+
+
+async def without_a_driver(*objects):
+    harness = await Harness(*objects).start()
+    harness.service.driver_presence.expect()
+    await harness.clock.run_for(MISSING_SECONDS)
+    return harness
+
+
+@pytest.mark.parametrize("had_driver", [False, True], ids=["only callers", "beside a driver that has gone"])
+@pytest.mark.parametrize("call", CALLS)
+async def test_a_caller_stands_in_only_for_a_driver_that_never_called(call, had_driver):
+    if had_driver:
+        harness = await after_the_last_pop(MISSING_SECONDS)
+    else:
+        harness = await without_a_driver(runtime_pod(capacity={"runs": 1}, stamp=ago(-20)), *map(run, "abc"))
+    await harness.plan("a", dry_run=True)
+    assert harness.service.driver_presence.why_missing()
+
+    await CALLS[call](harness)
+    await gauges.refresh(harness.service, 1)
+    assert bool(harness.service.driver_presence.why_missing()) == had_driver
+    assert harness.metric("berth_pool_wanted_pods", **POOL) == (1 if had_driver else 3)
+
+
+async def test_an_idle_server_misses_no_driver_and_its_first_caller_gets_a_pod():
+    harness = await without_a_driver()
+    assert not harness.service.driver_presence.why_missing()
+
+    harness.put(run("a"))
+    harness.pump()
+    await gauges.refresh(harness.service, 1)
+    assert harness.metric("berth_pool_wanted_pods", **POOL) == 1
+
+
 async def test_a_driver_that_waits_for_work_is_present_until_it_disconnects():
     harness = await Harness().start()
+    await harness.service.pop(max_items=1, wait=0, driver="remote")
     presence = harness.service.driver_presence
-    presence.expect()
     await harness.clock.run_for(MISSING_SECONDS)
     assert presence.why_missing()
 

@@ -7,7 +7,7 @@ So a Pop waits while another driver has undecided attempts. Binds still overlap.
 A driver is a connection, or "" for the built-in driver. Times are monotonic seconds.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sized
 from contextlib import contextmanager
 from typing import Final
 
@@ -23,10 +23,15 @@ MISSING_SECONDS: Final = 30.0
 
 
 class DriverPresence:
-    """Knows whether the drivers of other processes have gone. The built-in driver cannot go without the server."""
+    """Knows whether the drivers of other processes have gone. The built-in driver cannot go without the server.
 
-    def __init__(self, clock: Clock) -> None:
+    A server that only callers use needs no driver. So until one has called, it is missed only by work in the queue.
+    """
+
+    def __init__(self, clock: Clock, queue: Sized) -> None:
+        self.has_called = False
         self._clock = clock
+        self._queue = queue
         self._open_calls = 0
         self._heard_at: float | None = None
         """None as long as no such driver is expected."""
@@ -34,6 +39,11 @@ class DriverPresence:
     def expect(self) -> None:
         """Give a driver MISSING_SECONDS from now to call."""
         self._heard_at = self._clock.monotonic()
+
+    def note_caller(self) -> None:
+        """Stop expecting a driver that has never called, because a caller places the work."""
+        if not self.has_called:
+            self._heard_at = None
 
     @contextmanager
     def calling(self, driver: str) -> Iterator[None]:
@@ -43,12 +53,13 @@ class DriverPresence:
             yield
         finally:
             self._open_calls -= 1
-            if driver or self._heard_at is not None:
+            self.has_called |= bool(driver)
+            if self.has_called:
                 self.expect()
 
     def why_missing(self) -> str:
         """Return a clause if no driver works, or else ""."""
-        if self._heard_at is None or self._open_calls:
+        if self._heard_at is None or self._open_calls or not (self.has_called or len(self._queue)):
             return ""
         return DRIVER_IS_MISSING if self._clock.monotonic() - self._heard_at >= MISSING_SECONDS else ""
 
