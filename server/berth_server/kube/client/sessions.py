@@ -28,8 +28,6 @@ CONNECTIONS: Final = 2048
 """The size of the connection pool: above what the watches, Events and all write slots need, even if writes stall."""
 RESERVED_CONNECTIONS: Final = 4
 """A separate pool for the Lease, so that a renewal never waits for a connection behind other requests."""
-READ_BUFFER_BYTES: Final = 2**21
-"""Larger than etcd's limit on an object, so that a watch event fits in the buffer."""
 _RENEW_PAUSE_SECONDS: Final = 5.0
 """The minimum time between reloads of the credentials, so that a failing plugin is not run for every request."""
 _RENEW_SECONDS: Final = 60.0
@@ -170,7 +168,6 @@ class HttpSession:
         return aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=size, ssl=self.tls, socket_factory=self._sockets.create),
             cookie_jar=aiohttp.DummyCookieJar(),
-            read_bufsize=READ_BUFFER_BYTES,
         )
 
     def pool(self, *, reserved: bool) -> aiohttp.ClientSession:
