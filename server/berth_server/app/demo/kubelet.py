@@ -7,27 +7,23 @@ cluster.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from berth_server.api.ports import GoneError, NotFoundError, ObjectRef
+from berth_server.api.ports import NotFoundError, ObjectRef
+from berth_server.app.demo.play import Sleep, follow, ref_of, version_of
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
 from berth_server.objects.resources import BasePod
-from berth_server.objects.timestamps import format_time
+from berth_server.objects.timestamps import format_time, instant
 
 START_DELAY: Final = 1.0
 """Seconds from a binding to Running."""
 GATE: Final = {"name": "berth.dev/play"}
 GATE_DELAY: Final = 5.0
 """Seconds until GATE is removed from a Pod."""
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FINITE_RESTART_POLICIES: Final = ("Never", "OnFailure")
 """The restart policies of Pods that run to completion."""
-
-Sleep = Callable[[float], Awaitable[None]]
 
 
 class Kubelet:
@@ -44,16 +40,7 @@ class Kubelet:
     async def run(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            while True:
-                version = 0
-                async for page in self._store.list(BasePod.kind):
-                    version = page.version
-                    for pod in page.resources:
-                        self._observe(pod, tasks)
-                # If the watch has fallen too far behind, list again.
-                with suppress(GoneError):
-                    async for event in self._store.watch(BasePod.kind, version):
-                        self._observe(event.resource, tasks)
+            await follow(self._store, BasePod.kind, lambda pod: self._observe(pod, tasks))
 
     def _observe(self, pod: Any, tasks: asyncio.TaskGroup) -> None:
         """Start a task for a Pending Pod that is bound or has GATE. The task ends by itself if the Pod is deleted."""
@@ -63,7 +50,7 @@ class Kubelet:
         if not _is_pending(pod) or uid in self._pod_tasks:
             return
 
-        ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
+        ref = ref_of(pod)
         if pod.spec.node_name:
             task = tasks.create_task(self._run_pod(ref))
         elif self._has_gate(pod):
@@ -109,14 +96,14 @@ class Kubelet:
             "startTime": self._now(),
             "conditions": _conditions_with_ready(raw, "True", self._now()),
         }
-        await self._store.patch_status(ref, status, version=_version(raw))
+        await self._store.patch_status(ref, status, version=version_of(raw))
 
     async def _mark_succeeded(self, ref: ObjectRef, raw: JSON) -> None:
         status = {"phase": "Succeeded", "conditions": _conditions_with_ready(raw, "False", self._now())}
-        await self._store.patch_status(ref, status, version=_version(raw))
+        await self._store.patch_status(ref, status, version=version_of(raw))
 
     def _now(self) -> str:
-        return format_time(_EPOCH + timedelta(microseconds=self._clock.wall()))
+        return format_time(instant(self._clock.wall()))
 
 
 def _is_pending(pod: BasePod) -> bool:
@@ -132,7 +119,3 @@ def _conditions_with_ready(raw: JSON, ready_status: str, now: str) -> list[JSON]
     conditions = status.get("conditions") or ()
     others = [condition for condition in conditions if condition.get("type") != "Ready"]
     return [*others, {"type": "Ready", "status": ready_status, "lastTransitionTime": now}]
-
-
-def _version(raw: JSON) -> int:
-    return int(raw["metadata"]["resourceVersion"])

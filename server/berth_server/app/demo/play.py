@@ -8,7 +8,7 @@ what a real cluster would show. The simulation makes no placement decisions, and
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,7 +21,7 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import BasePod, Resource
-from berth_server.objects.timestamps import format_time, parse_time
+from berth_server.objects.timestamps import format_time, instant, parse_time
 
 DURATION_ANNOTATION: Final = "berth.dev/play-duration"
 """An annotation that sets how long a Run is Running, as a Go duration."""
@@ -33,7 +33,6 @@ START_DELAY: Final = 1.0
 _FRESH_AGE: Final = timedelta(seconds=15)
 _FRESH_AHEAD: Final = timedelta(seconds=30)
 """At startup, a heartbeat is fresh if it is at most _FRESH_AGE old and at most _FRESH_AHEAD in the future."""
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _SCHEDULED: Final = "Scheduled"
 _RUNNING: Final = "Running"
 
@@ -74,7 +73,7 @@ class Play:
         """Run until cancelled. Only Runtime Pods whose heartbeat is fresh at the start get new heartbeats."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._send_heartbeats())
-            await self._follow_runs(tasks)
+            await follow(self._store, Run.kind, lambda run: self._observe(run, tasks))
 
     # --- heartbeats --------------------------------------------------------------------------------------------
 
@@ -87,35 +86,25 @@ class Play:
             await self._sleep(HEARTBEAT_PERIOD)
 
     async def _list_pods_with_fresh_heartbeat(self) -> list[ObjectRef]:
-        now = self._now()
+        now = instant(self._clock.wall())
         refs: list[ObjectRef] = []
         async for page in self._store.list(BasePod.kind):
-            refs += [_ref(pod) for pod in page.resources if isinstance(pod, BasePod) and _has_fresh_heartbeat(pod, now)]
+            refs += [
+                ref_of(pod) for pod in page.resources if isinstance(pod, BasePod) and _has_fresh_heartbeat(pod, now)
+            ]
         return refs
 
     async def _give_heartbeat(self, ref: ObjectRef) -> None:
         raw = self._store.get(ref)
-        stamp = format_time(self._now())
+        stamp = format_time(instant(self._clock.wall()))
         status = raw.get("status") or {}
         conditions = [
             {**condition, "lastProbeTime": stamp} if condition.get("type") == RUNTIMED_READY else condition
             for condition in status.get("conditions") or ()
         ]
-        await self._store.patch_status(ref, {"conditions": conditions}, version=_version(raw))
+        await self._store.patch_status(ref, {"conditions": conditions}, version=version_of(raw))
 
     # --- Runs --------------------------------------------------------------------------------------------------
-
-    async def _follow_runs(self, tasks: asyncio.TaskGroup) -> None:
-        while True:
-            version = 0
-            async for page in self._store.list(Run.kind):
-                version = page.version
-                for run in page.resources:
-                    self._observe(run, tasks)
-            # If the watch has fallen too far behind, list again.
-            with suppress(GoneError):
-                async for event in self._store.watch(Run.kind, version):
-                    self._observe(event.resource, tasks)
 
     def _observe(self, run: Resource | None, tasks: asyncio.TaskGroup) -> None:
         """Start a task for a Run's new assignment, and cancel the task of an assignment that has ended."""
@@ -138,7 +127,7 @@ class Play:
             del self._executions[uid]
 
     async def _execute(self, run: Run, assignment: _Assignment) -> None:
-        ref = _ref(run)
+        ref = ref_of(run)
         if run.status is not None and run.status.phase == _SCHEDULED:
             await self._sleep(START_DELAY)
             has_started = await self._advance(ref, assignment, from_phase=_SCHEDULED, new_status=_running_status)
@@ -167,11 +156,8 @@ class Play:
         if status.get("phase") != from_phase or current_assignment != assignment:
             return False
         # There is no await between the read and the write, so the version is current.
-        await self._store.patch_status(ref, new_status(status, self._now()), version=_version(raw))
+        await self._store.patch_status(ref, new_status(status, instant(self._clock.wall())), version=version_of(raw))
         return True
-
-    def _now(self) -> datetime:
-        return _EPOCH + timedelta(microseconds=self._clock.wall())
 
 
 def _running_status(status: JSON, now: datetime) -> JSON:
@@ -214,10 +200,26 @@ def _has_fresh_heartbeat(pod: BasePod, now: datetime) -> bool:
     return False
 
 
-def _ref(resource: BasePod | Run) -> ObjectRef:
+async def follow(store: EmbeddedStore, kind: str, observe: Callable[[Resource | None], None]) -> None:
+    """Call `observe` with each object of a kind, and again after each change, until cancelled."""
+    while True:
+        version = 0
+        async for page in store.list(kind):
+            version = page.version
+            for resource in page.resources:
+                observe(resource)
+        # If the watch has fallen too far behind, list again.
+        with suppress(GoneError):
+            async for event in store.watch(kind, version):
+                observe(event.resource)
+
+
+def ref_of(resource: BasePod | Run) -> ObjectRef:
+    """Return a reference with the UID, which does not match a later object of the same name."""
     metadata = resource.metadata
     return ObjectRef(resource.kind, metadata.namespace, metadata.name, metadata.uid)
 
 
-def _version(raw: JSON) -> int:
+def version_of(raw: JSON) -> int:
+    """Return the resourceVersion of a stored object, for a conditional write."""
     return int(raw["metadata"]["resourceVersion"])
