@@ -17,12 +17,9 @@ async def start_service(parts: Parts, *, builds_indexes: bool) -> None:
     if builds_indexes:
         await build_shared_indexes(parts.service.reader)
 
-    if parts.kruntimes_watch is not None:
-        await parts.kruntimes_watch.check()
-    if parts.policy_watch is not None:
-        await parts.policy_watch.check()
-    if parts.workspace_watch is not None:
-        await parts.workspace_watch.check()
+    if parts.run_watches is not None:
+        for watch in parts.run_watches:
+            await watch.check()
 
     # With leader election, the replica derives the standing reservations later, when it becomes the leader.
     if parts.candidacy is None and not parts.is_dump:
