@@ -127,7 +127,7 @@ def _prepare_for_new_plugins(dump: Dump, kinds: Kinds) -> Dump:
 def _plugin_warnings(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
     plugins_for_runtime_pods = _custom_plugins_for_runtime_pods(dump, service)
-    dumped_plugins = _plugins_in(dump.header.config)
+    dumped_plugins = {plugin.name for profile in dump.header.config.profiles for plugin in profile.plugins}
 
     for name, reads in reads_in(service.reader.engines):
         reads_annotations = reads.item_annotations or reads.candidate_annotations
@@ -146,13 +146,6 @@ def _custom_plugins_for_runtime_pods(dump: Dump, service: PlacementService) -> s
     for engines_by_kind in service.reader.engines.values():
         for kind in item_kinds:
             names.update(engines_by_kind[kind].profile.custom)
-    return names
-
-
-def _plugins_in(config: Config) -> list[str]:
-    names: list[str] = []
-    for profile in config.profiles:
-        names.extend(plugin.name for plugin in profile.plugins)
     return names
 
 
