@@ -8,8 +8,8 @@ from typing import Any, Final, Literal
 
 from berth_server.config.addresses import parse_listen_address
 from berth_server.config.faults import ConfigError
-from berth_server.config.options import choice, given_values, option, parse_values
-from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_option, parse_bool
+from berth_server.config.options import given_values, option, parse_values
+from berth_server.config.settings import LogLevel, parse_bool, same_as_for_serve
 
 MAX_LEASE: Final = 300.0
 """The most seconds that `--lease` may give a driver between Pop and Done. It is unrelated to the leader's Lease."""
@@ -34,6 +34,10 @@ def _parse_existing_file(raw: str) -> Path:
     return Path(raw)
 
 
+def _existing_file_option(text: str) -> Path | None:
+    return option(None, _parse_existing_file, "FILE", text)
+
+
 @dataclass(frozen=True, slots=True)
 class DriveSettings:
     """The server that a driver connects to, and the driver's credentials."""
@@ -51,20 +55,12 @@ class DriveSettings:
     four_calls: bool = option(
         False, parse_bool, "", "Call Filter, Score and Reserve in place of the faster Plan.", is_flag=True
     )
-    log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
-    log_level: LogLevel = log_level_option()
-    tls_ca_file: Path | None = option(
-        None, _parse_existing_file, "FILE", "Use TLS, and verify the server with these CAs (PEM)."
-    )
-    tls_cert_file: Path | None = option(
-        None, _parse_existing_file, "FILE", "The client certificate (PEM), for mutual TLS."
-    )
-    tls_key_file: Path | None = option(
-        None, _parse_existing_file, "FILE", "The private key of the client certificate (PEM)."
-    )
-    token_file: Path | None = option(
-        None, _parse_existing_file, "FILE", "A service account token to send; reloaded every minute."
-    )
+    log_format: Literal["json", "text"] | None = same_as_for_serve("log_format")
+    log_level: LogLevel = same_as_for_serve("log_level")
+    tls_ca_file: Path | None = _existing_file_option("Use TLS, and verify the server with these CAs (PEM).")
+    tls_cert_file: Path | None = _existing_file_option("The client certificate (PEM), for mutual TLS.")
+    tls_key_file: Path | None = _existing_file_option("The private key of the client certificate (PEM).")
+    token_file: Path | None = _existing_file_option("A service account token to send; reloaded every minute.")
 
 
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> DriveSettings:
