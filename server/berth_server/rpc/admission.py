@@ -30,30 +30,16 @@ class CallLimiter:
     def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
         """`what` is the plural noun for the counted calls in error messages, such as "watches"."""
         self._what = what
-        self._limit = limit
+        self.limit = limit
         self._limit_per_caller = limit - limit // 4  # three quarters
 
-        self._in_progress = 0
+        self.in_progress = 0
         self._in_progress_by_caller: dict[str, int] = {}
         """Only authenticated callers that have a call in progress have an entry."""
 
         self._is_closed = False
-        self._turned_away = 0
-
-    @property
-    def limit(self) -> int:
-        """The most calls in progress."""
-        return self._limit
-
-    @property
-    def turned_away(self) -> int:
+        self.turned_away = 0
         """The number of calls rejected since `close`."""
-        return self._turned_away
-
-    @property
-    def in_progress(self) -> int:
-        """The number of calls in progress."""
-        return self._in_progress
 
     def close(self) -> None:
         """Reject all new calls. Calls in progress continue."""
@@ -61,22 +47,22 @@ class CallLimiter:
 
     def __enter__(self) -> Self:
         if self._is_closed:
-            self._turned_away += 1
+            self.turned_away += 1
             raise shutting_down()
-        if self._in_progress >= self._limit:
+        if self.in_progress >= self.limit:
             raise self._server_limit_error()
 
         # The name is empty if the caller is trusted or authentication is off. Such callers have no limit of their own.
         caller = known_caller()
         if caller:
             self._add_call_of(caller)
-        self._in_progress += 1
+        self.in_progress += 1
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._in_progress -= 1
+        self.in_progress -= 1
         caller = known_caller()
         if caller:
             self._remove_call_of(caller)
@@ -95,8 +81,8 @@ class CallLimiter:
     def _server_limit_error(self) -> PlacementError:
         return PlacementError(
             Reason.OVER_LIMIT,
-            f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
-            metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
+            f"The server has {self.limit} {self._what} in progress, which is its limit: try again in a second.",
+            metadata={"limit": str(self.limit), "subject": f"concurrent {self._what}"},
         )
 
     def _caller_limit_error(self, caller: str, count: int) -> PlacementError:
