@@ -6,7 +6,6 @@ from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.paging import DEFAULT_ROWS, ListQuery
 from berth_server.api.preemption import PreviewRequest
 from berth_server.api.requests import GroupRef, InlineGroup, ItemRef
-from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.fields import Violations
@@ -96,22 +95,11 @@ def list_query(request: ListRequest, default_kind: str = "") -> ListQuery:
 async def preview_request(
     request: PreviewPreemptionRequest, pause: ShortSteps, *, deadline: float | None
 ) -> PreviewRequest:
-    """Decode a PreviewPreemption."""
+    """Decode a PreviewPreemption. `pause` lets other tasks run while the manifests of an inline group are decoded."""
     check = Violations()
-    what = await _preemptor(request, check, pause)
+    what: ItemRef | GroupRef | InlineGroup
+    if request.HasField("inline_group"):
+        what = await inline_group(request.inline_group, "inline_group", check, pause)
+    else:
+        what = parts.item_or_group(request, check)
     return check.result_or_raise(PreviewRequest(what, parts.read_options(request.read, deadline, check)))
-
-
-async def _preemptor(
-    request: PreviewPreemptionRequest, check: Violations, pause: ShortSteps
-) -> ItemRef | GroupRef | InlineGroup:
-    """Decode what is to be placed. `pause` lets other tasks run while the manifests of an inline group are decoded."""
-    match request.WhichOneof("what"):
-        case "pod_group":
-            return parts.group_ref(POD_GROUP, request.pod_group, "pod_group", check)
-        case "composite_pod_group":
-            return parts.group_ref(COMPOSITE_POD_GROUP, request.composite_pod_group, "composite_pod_group", check)
-        case "inline_group":
-            return await inline_group(request.inline_group, "inline_group", check, pause)
-        case _:
-            return parts.item_ref(request.item, "item", check)

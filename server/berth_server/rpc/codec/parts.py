@@ -4,7 +4,7 @@ Each function records violations in `check` instead of raising, and returns a va
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from google.protobuf.duration_pb2 import Duration
 
@@ -19,6 +19,7 @@ from berth_server.api.requests import (
     ReadOptions,
 )
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, decode_hypothetical_item
@@ -29,6 +30,7 @@ _CONSISTENCY: Final = {
     pb.CONSISTENCY_LEADER: Consistency.LEADER,
     pb.CONSISTENCY_ANY: Consistency.ANY,
 }
+_GROUP_KINDS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 _INVALID_ITEM: Final = ExistingItem("", "", "")  # placeholder for an invalid item
 
 
@@ -76,6 +78,16 @@ def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, ui
     """Decode a reference to an existing group."""
     existing = _decode_object_key(kind, key, field, check, uid_required=uid_required)
     return GroupRef(kind, existing.namespace, existing.name, existing.uid, existing.min_version)
+
+
+def item_or_group(
+    message: Any, check: Violations, *, prefix: str = "", uid_required: bool = False
+) -> ItemRef | GroupRef:
+    """Decode the oneof `what` of a message, as an existing group or else an item. `prefix` begins each field's path."""
+    name = message.WhichOneof("what")
+    if name in _GROUP_KINDS:
+        return group_ref(_GROUP_KINDS[name], getattr(message, name), prefix + name, check, uid_required=uid_required)
+    return item_ref(message.item, f"{prefix}item", check, uid_required=uid_required)
 
 
 def candidate_ref(candidate: pb.CandidateRef, field: str, check: Violations) -> CandidateRef:

@@ -150,15 +150,9 @@ async def _decode_steps(request: pb.SimulateRequest, check: Violations, pause: S
 async def _decode_item_or_group(
     step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps
 ) -> ItemRef | GroupRef | InlineGroup:
-    match step.WhichOneof("what"):
-        case "pod_group":
-            return parts.group_ref(POD_GROUP, step.pod_group, f"{field}.pod_group", check)
-        case "composite_pod_group":
-            return parts.group_ref(COMPOSITE_POD_GROUP, step.composite_pod_group, f"{field}.composite_pod_group", check)
-        case "inline_group":
-            return await inline_group(step.inline_group, f"{field}.inline_group", check, pause)
-        case _:
-            return parts.item_ref(step.item, f"{field}.item", check)
+    if step.HasField("inline_group"):
+        return await inline_group(step.inline_group, f"{field}.inline_group", check, pause)
+    return parts.item_or_group(step, check, prefix=f"{field}.")
 
 
 def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations, request: pb.SimulateRequest) -> Step:
