@@ -206,16 +206,11 @@ class QueueServicer(QueueServiceServicer):
     def Drive(
         self, request_iterator: AsyncIterator[queue_pb.DriveRequest], context: Context
     ) -> AsyncGenerator[queue_pb.DriveResponse, None]:
-        is_rate_limited = _caller_has_quotas()
+        is_rate_limited = bool(known_caller())  # not if the caller is trusted, or authentication is off
         session = DriverStream(
             self._service, self._rules, caller_of(context), origin_of(context), is_rate_limited=is_rate_limited
         )
         return session.serve(request_iterator)
-
-
-def _caller_has_quotas() -> bool:
-    """Whether quotas apply to the current caller. They do unless it is trusted, or authentication is off."""
-    return bool(known_caller())
 
 
 MAX_WATCHES: Final = 256

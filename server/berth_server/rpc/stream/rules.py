@@ -1,7 +1,9 @@
 """The limits, deadlines and metrics that the Drive streams of a server share with each other and with unary calls."""
 
+from functools import cache
+
 from berth_server.auth.rate_limiter import RateLimiter
-from berth_server.observability.metrics import Metrics, ObserveCall
+from berth_server.observability.metrics import Metrics
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle
@@ -23,15 +25,11 @@ class StreamRules:
         self.rate_limiter = rate_limiter
         self.read_throttle = read_throttle
         self.deadlines = deadlines
-        self._metrics = metrics
-        self._observer_by_verb: dict[str, ObserveCall] = {}
+        self._observer_of = cache(lambda verb: metrics.call_observer(*unary_method_of(verb)))
 
     def record_call(self, verb: str, code: str, seconds: float) -> None:
         """Record a call in the metrics of the unary RPC with the same name. A `plan`, for example, counts as a Plan."""
         if verb == UNKNOWN_VERB:
             return
-        if verb not in self._observer_by_verb:
-            service, method = unary_method_of(verb)
-            self._observer_by_verb[verb] = self._metrics.call_observer(service, method)
-        observe = self._observer_by_verb[verb]
+        observe = self._observer_of(verb)
         observe(code, seconds)
