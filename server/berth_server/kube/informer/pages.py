@@ -14,6 +14,7 @@ import msgspec
 from berth_server.api.ports import Listing
 from berth_server.kube.client.errors import UnavailableError, read_failure
 from berth_server.kube.client.exchange import Response
+from berth_server.kube.informer.watchlines import VERSION_ONLY
 from berth_server.objects.decode import TOO_DEEP, Decoder
 from berth_server.objects.json_repair import REJECTED, containers, with_valid_text, without
 from berth_server.objects.resources import is_version
@@ -47,22 +48,13 @@ class ListPage(msgspec.Struct):
     items: list[msgspec.Raw] | None = None
 
 
-class _ItemMetadata(msgspec.Struct, rename="camel"):
-    resource_version: str
-
-
-class _VersionOnlyItem(msgspec.Struct):
-    metadata: _ItemMetadata
-
-
 _pages: Final = msgspec.json.Decoder(ListPage)
-_version_only_items: Final = msgspec.json.Decoder(_VersionOnlyItem)
 
 
 def newest_in(page: ListPage) -> int:
     """Return the highest version of the page's objects, or 0 if it has none."""
     try:
-        versions = [int(_version_only_items.decode(item).metadata.resource_version) for item in page.items or ()]
+        versions = [int(VERSION_ONLY.decode(item).metadata.resource_version) for item in page.items or ()]
     except (msgspec.DecodeError, ValueError, RecursionError):
         return page.metadata.version  # no object is newer than its list
     return max(versions, default=0)

@@ -38,7 +38,8 @@ class _VersionOnlyObject(msgspec.Struct):
 
 
 _lines: Final = msgspec.json.Decoder(_Line)
-_version_only_objects: Final = msgspec.json.Decoder(_VersionOnlyObject)
+VERSION_ONLY: Final = msgspec.json.Decoder(_VersionOnlyObject)
+"""Decodes only the resourceVersion of an object."""
 
 
 class LineSplitter:
@@ -144,7 +145,7 @@ def bare_version(data: bytes | msgspec.Raw) -> int:
         # Put null in place of the maps and lists inside `metadata`, `spec` and so on. The resourceVersion stays.
         whole = without(whole, containers(whole, _OBJECT_LEVEL + 1))
     try:
-        text = _version_only_objects.decode(whole).metadata.resource_version
+        text = VERSION_ONLY.decode(whole).metadata.resource_version
     except msgspec.DecodeError:
         return 0
     return int(text) if text and is_version(text) else 0
