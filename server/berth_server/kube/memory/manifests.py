@@ -89,7 +89,8 @@ def load_cluster(
 
     default_creation_time = format_time(cluster_time.instant)
     defaulted = list(with_defaults(manifests, defaults)) if defaults else manifests
-    prioritized = with_priorities(defaulted, reporter.note)
+    class_manifests = {manifest.name: manifest.whole() for manifest in defaulted if manifest.kind == "PriorityClass"}
+    prioritized = with_priorities(PriorityClasses(class_manifests), defaulted, reporter.note)
     objects = [complete_for_store(manifest, default_creation_time) for manifest in prioritized]
     check_unique_uids(manifest for manifest in manifests if manifest.kind in scheme.followed)
 
@@ -261,7 +262,7 @@ def admit(
 ) -> JSON:
     """Return an object that joins a loaded cluster, with the defaults and the priority that it would get in a file."""
     defaulted = _with_own_defaults(manifest, defaults(objects_of))
-    [admitted] = _with_priorities_from(PriorityClasses(objects_of("PriorityClass", "")), [defaulted], note)
+    [admitted] = with_priorities(PriorityClasses(objects_of("PriorityClass", "")), [defaulted], note)
     return admitted.whole()
 
 
@@ -286,19 +287,14 @@ def _with_own_defaults(manifest: ManifestObject, complete: _Complete) -> Manifes
     return structs.replace(manifest, raw=completed)
 
 
-def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
+def with_priorities(
+    classes: PriorityClasses, objects: list[ManifestObject], note: Callable[[str], None]
+) -> Iterator[ManifestObject]:
     """Yield the objects, with their priorities filled in as admission would do.
 
     A Pod or group without a priority gets the priority and the preemption policy of its PriorityClass, or of the
     default class. `note` gets a line for each class that is missing.
     """
-    class_manifests = {manifest.name: manifest.whole() for manifest in objects if manifest.kind == "PriorityClass"}
-    return _with_priorities_from(PriorityClasses(class_manifests), objects, note)
-
-
-def _with_priorities_from(
-    classes: PriorityClasses, objects: list[ManifestObject], note: Callable[[str], None]
-) -> Iterator[ManifestObject]:
     missing_classes: dict[str, str] = {}  # by the name of the class, the title of the first object that needs it
     for manifest in objects:
         if not _may_need_class(manifest, classes):

@@ -6,8 +6,7 @@ cannot mutate the objects.
 
 All kinds share one counter of resource versions. A write has two steps, with no `await` between them:
 
-1. `_successor` or `_encode_new_object` encodes the object with the next version. Nothing is stored yet, so the write
-   may still fail.
+1. `_encode_next` encodes the object with the next version. Nothing is stored yet, so the write may still fail.
 2. `_commit` stores the object, advances the counter, and appends the change to the kind's `History` for the watches.
 
 `load` may also get a `Verbatim`: an object that is still the bytes of its file. It is stored as it is and without an
@@ -16,6 +15,7 @@ event, and stays so until its first write.
 
 import asyncio
 import uuid
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -89,9 +89,8 @@ class EmbeddedStore(Store):
         self._scheme = scheme
         self._objects: dict[str, dict[tuple[str, str], _Stored]] = {}
         """The objects by kind, and then by namespace and name."""
-        self._histories: dict[str, History] = {}
+        self._histories: defaultdict[str, History] = defaultdict(lambda: History(history))
         self._version = 0
-        self._history_limit = history
         self._now = now
         self._new_uid = new_uid
 
@@ -119,7 +118,7 @@ class EmbeddedStore(Store):
     @override
     def watch(self, kind: str, since: int) -> Watch:
         """Iteration raises GoneError if `since` has expired or is newer than the store."""
-        return Watch(kind, self._history(kind), since, newest=self._version, decoder=self._scheme.decoder)
+        return Watch(kind, self._histories[kind], since, newest=self._version, decoder=self._scheme.decoder)
 
     @override
     def age(self, kind: str) -> float:
@@ -151,7 +150,7 @@ class EmbeddedStore(Store):
         if is_same_json(new, old):
             return self._decode_resource(ref.kind, stored)
 
-        successor = self._successor(stored, new)
+        successor = self._encode_next(new, stored.uid)
         resource = self._decode_resource(ref.kind, successor)  # if this raises, nothing has been stored
         await self._commit(ref, EventType.MODIFIED, successor)
         return resource
@@ -168,7 +167,7 @@ class EmbeddedStore(Store):
         if not is_bindable(old):
             raise ConflictError(f"{_title_of(ref)} is already assigned, gated or terminating")
         new = with_binding(old, target, self._now())
-        await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
+        await self._commit(ref, EventType.MODIFIED, self._encode_next(new, stored.uid))
 
     @override
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
@@ -244,14 +243,14 @@ class EmbeddedStore(Store):
         new = with_update(old, raw, keeps_status=self._scheme.api(ref.kind).has_status)
         if is_same_json(new, old):
             return old
-        successor = self._successor(stored, new)
+        successor = self._encode_next(new, stored.uid)
         await self._commit(ref, EventType.MODIFIED, successor)
         return _decode_json(successor)
 
     async def delete(self, ref: ObjectRef) -> None:
         """Delete an object immediately, ignoring its finalizers. Raises NotFoundError."""
         stored = self._find(ref)
-        await self._commit(ref, EventType.DELETED, self._successor(stored, _decode_json(stored)))
+        await self._commit(ref, EventType.DELETED, self._encode_next(_decode_json(stored), stored.uid))
 
     def get(self, ref: ObjectRef) -> JSON:
         """Return a copy of the object. Raises NotFoundError."""
@@ -280,7 +279,7 @@ class EmbeddedStore(Store):
             raise ConflictError(f"{_title_of(ObjectRef(new.kind, new.namespace, new.name))} already exists")
         self._version += 1
         new.version = self._version
-        self._history(new.kind).skip_to(self._version)
+        self._histories[new.kind].skip_to(self._version)
 
     def _decode_resource(self, kind: str, stored: _Stored) -> Resource:
         try:
@@ -291,12 +290,6 @@ class EmbeddedStore(Store):
     def _ref_of(self, raw: JSON) -> ObjectRef:
         metadata = raw["metadata"]
         return ObjectRef(self._scheme.store_name(raw), metadata.get("namespace") or "", metadata["name"])
-
-    def _history(self, kind: str) -> History:
-        history = self._histories.get(kind)
-        if history is None:
-            history = self._histories[kind] = History(self._history_limit)
-        return history
 
     def _find(self, ref: ObjectRef) -> _Stored:
         stored = self._objects.get(ref.kind, {}).get((ref.namespace, ref.name))
@@ -318,13 +311,10 @@ class EmbeddedStore(Store):
         uid = metadata.get("uid") or self._new_uid()
         created = metadata.get("creationTimestamp") or format_time(self._now())
         completed_metadata = {**metadata, "uid": uid, "creationTimestamp": created}
-        return ref, self._encode_with_next_version({**raw, "metadata": completed_metadata}, uid)
+        return ref, self._encode_next({**raw, "metadata": completed_metadata}, uid)
 
-    def _successor(self, stored: _Stored, raw: JSON) -> _Stored:
-        """Return `raw` as the next version of a stored object, without storing it."""
-        return self._encode_with_next_version(raw, stored.uid)
-
-    def _encode_with_next_version(self, raw: JSON, uid: str) -> _Encoded:
+    def _encode_next(self, raw: JSON, uid: str) -> _Encoded:
+        """Return `raw` with the next resource version, without storing it."""
         version = self._version + 1
         metadata = {**raw["metadata"], "resourceVersion": str(version)}
         return _Encoded(msgspec.json.encode({**raw, "metadata": metadata}), uid, version)
@@ -341,7 +331,7 @@ class EmbeddedStore(Store):
         else:
             objects[ref.namespace, ref.name] = stored
         self._version = stored.version
-        self._history(ref.kind).append(StoredChange(event, stored.version, stored.json))
+        self._histories[ref.kind].append(StoredChange(event, stored.version, stored.json))
 
 
 def _decode_json(stored: _Stored) -> JSON:
