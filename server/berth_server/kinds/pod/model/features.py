@@ -5,9 +5,10 @@ RestartAllContainersOnContainerExits. The features are those that kube-scheduler
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
 from berth_server.kinds.pod.model.objects import Container, PodSpec, SecurityContext
+from berth_server.objects.json_values import at
 
 _ML_DSA_KEYS: Final = ("MLDSA44", "MLDSA65", "MLDSA87")
 
@@ -26,21 +27,17 @@ def _container_security_contexts(spec: PodSpec) -> Iterator[SecurityContext]:
     return (container.security_context for container in _containers(spec) if container.security_context is not None)
 
 
-def _field(raw: Any, name: str) -> Any:
-    return raw.get(name) if isinstance(raw, dict) else None
-
-
 def _has_restart_all_rule(spec: PodSpec) -> bool:
     for container in _containers(spec):
         rules = container.restart_policy_rules
-        if isinstance(rules, list) and any(_field(rule, "action") == "RestartAllContainers" for rule in rules):
+        if isinstance(rules, list) and any(at(rule).get("action") == "RestartAllContainers" for rule in rules):
             return True
     return False
 
 
 def _has_oci_profile(spec: PodSpec) -> bool:
     for context in (spec.security_context, *_container_security_contexts(spec)):
-        if context is not None and _field(context.seccomp_profile, "type") == "OCI":
+        if context is not None and at(context.seccomp_profile).get("type") == "OCI":
             return True
     return False
 
@@ -48,7 +45,7 @@ def _has_oci_profile(spec: PodSpec) -> bool:
 def _has_ml_dsa_key(spec: PodSpec) -> bool:
     for volume in spec.volumes or ():
         for certificate in volume.certificates:
-            if _field(certificate, "keyType") in _ML_DSA_KEYS:
+            if at(certificate).get("keyType") in _ML_DSA_KEYS:
                 return True
     return False
 
@@ -59,7 +56,7 @@ def _has_cgroup_namespace(spec: PodSpec) -> bool:
 
 def _has_cgroup_options(spec: PodSpec) -> bool:
     return any(
-        _field(context.cgroup_options, "mountMode") is not None for context in _container_security_contexts(spec)
+        at(context.cgroup_options).get("mountMode") is not None for context in _container_security_contexts(spec)
     )
 
 
@@ -80,8 +77,7 @@ def _has_isolated_network(spec: PodSpec) -> bool:
 
 
 def _has_pid_limit(spec: PodSpec) -> bool:
-    limits = _field(spec.resources, "limits")
-    return _field(limits, "pids") is not None
+    return at(spec.resources, "limits").get("pids") is not None
 
 
 FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {

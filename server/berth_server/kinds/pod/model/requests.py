@@ -9,6 +9,7 @@ from fractions import Fraction
 from math import ceil
 from typing import Any, Final
 
+from berth_server.kinds.pod.model.untyped import as_mapping
 from berth_server.objects.faults import Faults, shown
 from berth_server.objects.quantity import MAX_UNITS, parse_quantity
 
@@ -42,12 +43,7 @@ def is_counted(name: str) -> bool:
 
 def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
     """Parse the requests in the `resources` of a container or Pod."""
-    if resources is None:
-        return {}
-    if not isinstance(resources, dict):
-        faults.unsupported(path, resources)
-        return {}
-
+    resources = as_mapping(resources, path, faults)
     requests = parse_resource_list(resources.get("requests"), f"{path}.requests", faults)
     raw_limits = resources.get("limits")
     if not isinstance(raw_limits, dict):
@@ -59,14 +55,8 @@ def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
 
 def parse_resource_list(raw: Any, path: str, faults: Faults) -> Amounts:
     """Parse a ResourceList, with cpu in millicores. Null is empty. Malformed and negative quantities are reported."""
-    if raw is None:
-        return {}
-    if not isinstance(raw, dict):
-        faults.unsupported(path, raw)
-        return {}
-
     parsed: Amounts = {}
-    for name, value in raw.items():
+    for name, value in as_mapping(raw, path, faults).items():
         amount = parse_amount(name, value)
         if amount is None:
             problem = f"{shown(value)} is not a quantity, such as 500m or 2Gi"

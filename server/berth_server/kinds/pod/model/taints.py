@@ -11,6 +11,7 @@ from enum import Enum, auto
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import parse_int64
+from berth_server.kinds.pod.model.untyped import as_list
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.resources import REMOVAL_TAINTS
@@ -168,27 +169,19 @@ def first_untolerated(taints: Sequence[Taint], tolerations: Sequence[Toleration]
 def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
     """Read `spec.tolerations`."""
     path = "spec.tolerations"
-    if raw is None:
+    entries = as_list(raw, path, faults)
+    if len(entries) > _MAX_TOLERATIONS:
+        faults.invalid(INVALID_TOLERATION, path, f"{len(entries)} tolerations; the limit is {_MAX_TOLERATIONS}")
         return ()
-    if not isinstance(raw, list):
-        faults.unsupported(path, raw)
-        return ()
-    if len(raw) > _MAX_TOLERATIONS:
-        faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
-        return ()
-    tolerations = [_parse_toleration(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
+    tolerations = [_parse_toleration(entry, f"{path}[{index}]", faults) for index, entry in enumerate(entries)]
     return tuple(toleration for toleration in tolerations if toleration is not None)
 
 
 def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
     """Read `spec.taints` of a Node."""
     path = "spec.taints"
-    if raw is None:
-        return ()
-    if not isinstance(raw, list):
-        faults.unsupported(path, raw)
-        return ()
-    taints = [_parse_taint(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
+    entries = as_list(raw, path, faults)
+    taints = [_parse_taint(entry, f"{path}[{index}]", faults) for index, entry in enumerate(entries)]
     return tuple(taint for taint in taints if taint is not None)
 
 
