@@ -186,20 +186,5 @@ def _merge_label_keys(
 
 def with_pod_labels(selector: Selector, keys: tuple[str, ...], operator: Operator, pod: DeclaringPod) -> Selector:
     """Add a requirement on the Pod's value of each label in `keys`. Labels that the Pod lacks are skipped."""
-    if selector.requirements is None:
-        return selector  # it matches nothing already
-
-    added = set()
-    for key in keys:
-        if key in pod.labels:
-            added.add(Requirement(key, operator, frozenset([pod.labels[key]])))
-    if not added:
-        return selector
-
-    # The requirements are sorted, so that equal selectors compare equal.
-    requirements = sorted({*selector.requirements, *added}, key=_sort_key)
-    return Selector(tuple(requirements))
-
-
-def _sort_key(requirement: Requirement) -> tuple[str, Operator, list[str]]:
-    return requirement.key, requirement.operator, sorted(requirement.values)
+    added = tuple(Requirement(key, operator, frozenset([pod.labels[key]])) for key in keys if key in pod.labels)
+    return selector & Selector(added) if added else selector
