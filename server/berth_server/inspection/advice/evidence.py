@@ -22,11 +22,11 @@ from berth_server.inspection.advice.volumes import describe_deleted_claim, descr
 from berth_server.kinds.pod.devices.claim_writes import FINALIZER
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.affinity import Term, TermRole
-from berth_server.kinds.pod.model.finalizers import deletion_of, held_by
 from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
 from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.pod_requests import RequestSource
+from berth_server.kinds.pod.model.reports import deletion_of, held_by
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.related import namespace_labels

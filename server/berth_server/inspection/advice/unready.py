@@ -20,10 +20,9 @@ from typing import Final
 from berth.commands import command
 from berth_server.inspection.advice.cause_text import describe_conditions
 from berth_server.kinds.pod.model import readiness
-from berth_server.kinds.pod.model.finalizers import held_by
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.kinds.pod.model.reports import Stall
+from berth_server.kinds.pod.model.reports import Stall, held_by
 from berth_server.objects.advice import Cause
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.item import Item

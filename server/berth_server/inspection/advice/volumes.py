@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from berth.amounts import needed, rounded
-from berth_server.kinds.pod.model.finalizers import held_by
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm, any_term
+from berth_server.kinds.pod.model.reports import held_by
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import join_first_few, term_text
 from berth_server.kinds.pod.simulation.changes import NAME_LABELS

@@ -33,5 +33,4 @@ For explanations:
 
 - `reports`: the states of containers, and the conditions of Nodes.
 - `readiness`: what keeps a Pod from being ready.
-- `finalizers`: what keeps a deleted object from going away.
 """

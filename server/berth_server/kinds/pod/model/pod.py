@@ -19,12 +19,11 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodCondition, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.readiness import obstacles_of, restarts_of
-from berth_server.kinds.pod.model.reports import Stall, shortened
+from berth_server.kinds.pod.model.reports import Stall, deletion_of, shortened
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
 from berth_server.objects.conditions import TRUE

@@ -1,6 +1,7 @@
-"""What a kubelet reports about a container or a Node. Only explanations read the reasons and messages.
+"""What a kubelet reports about a container or a Node, and the finalizers that hold up a deletion.
 
-These fields stay untyped, so that a mistake in one does not hide its Pod or Node from the scheduler.
+Only explanations read the reasons and messages. These fields stay untyped, so that a mistake in one does not hide its
+Pod or Node from the scheduler.
 """
 
 from collections.abc import Iterable
@@ -99,6 +100,23 @@ class Stall:
     restarts: int = field(default=0, metadata=OMITTED)
     restarted_at: int = field(default=0, metadata=OMITTED)
     """The time of `last_exit`, in wall microseconds, if the container has been restarted since. Otherwise 0."""
+
+
+def deletion_of(finalizers: object) -> Stall | None:
+    """Return a Stall for the `metadata.finalizers` of an object, or None if it has none.
+
+    Its message names them, as in `the finalizer example.com/backup`.
+    """
+    if not (finalizers and isinstance(finalizers, list)):
+        return None
+    noun = "finalizer" if len(finalizers) == 1 else "finalizers"
+    names = shortened(", ".join(map(str, finalizers)))
+    return Stall("Finalizers", message=f"the {noun} {names}")
+
+
+def held_by(deletion: Stall) -> str:
+    """Return a phrase such as `held by the finalizer example.com/backup`. A redacted dump has no names."""
+    return f"held by {deletion.message or 'a finalizer'}"
 
 
 def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:

@@ -8,7 +8,6 @@ from math import ceil
 from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.model import disks
-from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
 from berth_server.kinds.pod.model.objects import (
     CSINode,
@@ -17,6 +16,7 @@ from berth_server.kinds.pod.model.objects import (
     PersistentVolumeClaimSpec,
     PersistentVolumeSpec,
 )
+from berth_server.kinds.pod.model.reports import deletion_of
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import (
     SELECTED_NODE,
