@@ -30,7 +30,7 @@ class EmbeddedApi:
     def take_changes(self) -> list[Change]:
         changes = []
         for kind in KINDS:
-            history = self._store._history(self._store_names[kind])
+            history = self._store._histories[self._store_names[kind]]
             position = history.position_after(self._seen[kind])
             while (stored := history.at(position)) is not None:
                 position += 1

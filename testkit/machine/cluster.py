@@ -78,7 +78,7 @@ class Cluster(EmbeddedStore):
     def _write(self, thing: Json, event: EventType, patch: Json) -> None:
         ref = self._ref_of(thing)
         changed = merge_patch(self.now(ref.kind)[key_of(thing)], patch)
-        self._record(ref, event, self._successor(self._find(ref), changed))
+        self._record(ref, event, self._encode_next(changed, self._find(ref).uid))
 
     def _record(self, ref: ObjectRef, event: EventType, stored: _Stored) -> None:
         super()._record(ref, event, stored)

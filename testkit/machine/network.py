@@ -63,14 +63,14 @@ class Network(GatedStore):
         """End a watch with 410 Gone. The events that it has not delivered are lost."""
         self._broken.add(kind)
         self._gates.admit(kind)
-        self._cluster._history(kind).wake()
+        self._cluster._histories[kind].wake()
 
     def repeat(self, old: Json) -> None:
         """Deliver an old version of an object again, before any other event."""
         kind = self._cluster._ref_of(old).kind
         self._repeated[kind] = old
         self._gates.admit(kind)
-        self._cluster._history(kind).wake()
+        self._cluster._histories[kind].wake()
 
     def tick(self) -> Sequence[HeldWrite]:
         """Count one step, and return the writes whose response is due."""
@@ -90,7 +90,7 @@ class Network(GatedStore):
 
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
         """See Store."""
-        history = self._cluster._history(kind)
+        history = self._cluster._histories[kind]
         place = history.position_after(since)
         self._broken.discard(kind)
         self._repeated.pop(kind, None)

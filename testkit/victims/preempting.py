@@ -48,7 +48,7 @@ class GracefulStore(EmbeddedStore):
             self.deleted.append(write.name)
             end = format_time(instant(self.clock.wall() + GRACE_SECONDS * SECOND))
             changed = merge_patch(pod, {"metadata": {"deletionTimestamp": end}})
-            await self._commit(ref, EventType.MODIFIED, self._successor(self._find(ref), changed))
+            await self._commit(ref, EventType.MODIFIED, self._encode_next(changed, self._find(ref).uid))
         return Identity(write.name, write.namespace, write.uid)
 
 
