@@ -31,6 +31,6 @@ Workloads:
 
 For explanations:
 
-- `reports`: the states of containers, and the conditions of Nodes.
+- `reports`: the states of containers, the conditions of Nodes, and finalizers.
 - `readiness`: what keeps a Pod from being ready.
 """

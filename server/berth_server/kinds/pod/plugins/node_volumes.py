@@ -29,7 +29,13 @@ from berth_server.framework.extension_points import (
     WarmsUp,
 )
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
-from berth_server.kinds.pod.model.node_selectors import names_its_nodes
+from berth_server.kinds.pod.model.node_selectors import (
+    NodeOperator,
+    NodeRequirement,
+    NodeTerm,
+    names_its_nodes,
+    term_rows,
+)
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.arguments import parse_argument
@@ -334,7 +340,4 @@ def nodes_matching_zones(view: View, volume: VolumeFacts) -> Mask:
 
 
 def _nodes_with_value(view: View, key: str, values: Iterable[str]) -> Mask:
-    """Return the Nodes whose label `key` has one of the values."""
-    domains = view.domains(key)
-    wanted_codes = [domains.values[value] for value in values if value in domains.values]
-    return np.isin(domains.codes, wanted_codes)
+    return term_rows(view, NodeTerm((NodeRequirement(key, NodeOperator.IN, tuple(values)),)))

@@ -37,24 +37,15 @@ _Entry = tuple[CsiVolume, bool]
 
 def csi_volumes_of(view: View, effects: Iterable[Hashable]) -> dict[CsiVolume, bool]:
     """Return the CSI volumes of the claims and inline disks among Pods' `effects`, each with whether it is in-tree."""
-    is_in_tree_by_csi_volume = {}
-    for position, effect in enumerate(effects):
-        entry = _csi_volume_of_effect(view, effect, position)
-        if entry is not None:
-            csi_volume, is_in_tree = entry
-            is_in_tree_by_csi_volume[csi_volume] = is_in_tree
-    return is_in_tree_by_csi_volume
+    entries = [_csi_volume_of_effect(view, effect, position) for position, effect in enumerate(effects)]
+    return dict(filter(None, entries))
 
 
 def planned_csi_volumes(item: Item, view: View) -> dict[CsiVolume, bool]:
     """Like `csi_volumes_of`, for the claims that would be created for a Pod that does not exist yet."""
-    is_in_tree_by_csi_volume = {}
-    for name, claim in planned_claims(item, view).items():
-        entry = _csi_volume_of_future_volume(view, claim, handle=f"template {name}")
-        if entry is not None:
-            csi_volume, is_in_tree = entry
-            is_in_tree_by_csi_volume[csi_volume] = is_in_tree
-    return is_in_tree_by_csi_volume
+    claims = planned_claims(item, view)
+    entries = [_csi_volume_of_future_volume(view, claim, handle=f"template {name}") for name, claim in claims.items()]
+    return dict(filter(None, entries))
 
 
 def attached_csi_volumes(view: View, node: str) -> Iterator[CsiVolume]:

@@ -5,7 +5,7 @@ Nothing here raises for a malformed field. For example, a malformed selector sim
 
 from collections.abc import Mapping
 from math import ceil
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.model import disks
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
@@ -38,6 +38,7 @@ from berth_server.kinds.pod.volumes.objects import (
     VolumeAttachment,
 )
 from berth_server.objects.faults import Faults
+from berth_server.objects.json_values import at
 from berth_server.objects.quantity import MAX_UNITS, parse_quantity
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector, compile_selector
@@ -97,7 +98,7 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
         is_provisional=UNSUBMITTED in annotations,
         storage_class=annotations.get(_BETA_CLASS_ANNOTATION, spec.storage_class_name or ""),
         controller=_controller_uid(claim),
-        request=_storage(spec, amounts=_field_of(spec.resources, "requests")),
+        request=_storage(spec, amounts=at(spec.resources).get("requests")),
         selector=_volume_selector(spec),
         selected_node=annotations.get(SELECTED_NODE),
         deletion=deletion,
@@ -187,7 +188,7 @@ def _volume_source(
 def _node_affinity(spec: PersistentVolumeSpec) -> tuple[NodeTerm, ...] | None:
     """Compile a volume's node affinity. As in kube-scheduler, `matchFields` is ignored."""
     faults = Faults()
-    terms = compile_node_selector(_field_of(spec.node_affinity, "required"), "spec.nodeAffinity.required", faults)
+    terms = compile_node_selector(at(spec.node_affinity).get("required"), "spec.nodeAffinity.required", faults)
     if faults.first():
         return _NO_NODE  # kube-scheduler treats a malformed affinity in the same way
     if terms is None:
@@ -249,7 +250,7 @@ def _node_drivers(node: CSINode) -> NodeDrivers:
     limits = {}
     for driver in listed_drivers or ():
         installed.add(driver.name)
-        limit = _field_of(driver.allocatable, "count")
+        limit = at(driver.allocatable).get("count")
         if isinstance(limit, int) and not isinstance(limit, bool):
             limits[driver.name] = min(limit, _MAX_ATTACH_LIMIT)
 
@@ -300,7 +301,7 @@ def _attachment(attachment: VolumeAttachment) -> Attachment | None:
 
 def _storage(spec: PersistentVolumeClaimSpec | PersistentVolumeSpec, amounts: object) -> Storage:
     """Translate a claim's request or a volume's offer. `amounts` is its `resources.requests` or its `capacity`."""
-    size = _parse_bytes(_field_of(amounts, "storage")) or 0
+    size = _parse_bytes(at(amounts).get("storage")) or 0
     return Storage(
         size=size,
         access_modes=frozenset(spec.access_modes or ()),
@@ -317,8 +318,3 @@ def _parse_bytes(quantity: object) -> int | None:
     if value is None:
         return None
     return min(max(ceil(value), 0), MAX_UNITS)
-
-
-def _field_of(raw: object, name: str) -> Any:
-    """Return a field of an unvalidated JSON value, or None if the value is not an object or lacks the field."""
-    return raw.get(name) if isinstance(raw, dict) else None
