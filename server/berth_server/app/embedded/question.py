@@ -183,5 +183,5 @@ def kinds_claimed_by(pod: Item) -> Iterator[str]:
     needs = needs_of(pod)
     if needs.claims or needs.disks or needs.claim_templates:
         yield from VOLUME_KINDS
-    if needs.resource_claims or needs.extended:
+    if needs.may_need_devices:
         yield from DEVICE_KINDS

@@ -84,15 +84,10 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
     """
     if pending.kind != POD:
         return None
-    if _may_use_devices(pending):
+    if needs_of(pending).may_need_devices:
         return ended_users_of_devices(state)
     has_volumes = any(isinstance(effect, VOLUME_EFFECTS) for effect in pending.effects)
     return frozenset() if has_volumes else None
-
-
-def _may_use_devices(pod: Item) -> bool:
-    needs = needs_of(pod)
-    return bool(needs.resource_claims or needs.extended)  # a device may back an extended resource
 
 
 def ended_users_of_devices(state: ClusterState) -> frozenset[str]:
@@ -111,7 +106,7 @@ def may_block(placed: Item, pending: Item) -> bool:
     if any(term.selector.matches(placed.labels) for term in required_affinity):
         return False  # a Pod that the pending one must be near is never in its way
 
-    if _may_use_devices(pending) and _may_use_devices(placed):
+    if needs_of(pending).may_need_devices and needs_of(placed).may_need_devices:
         return True
     if placed.effects and pending.effects:  # these include host ports and volumes
         return True

@@ -138,6 +138,11 @@ class PodNeeds:
         return bool(self.claims or self.resource_claims)
 
     @property
+    def may_need_devices(self) -> bool:
+        """Whether the Pod has ResourceClaims, or requests an extended resource that a DeviceClass may back."""
+        return bool(self.resource_claims or self.extended)
+
+    @property
     def claim_names(self) -> list[str]:
         """The `Kind/name` of the Pod's PersistentVolumeClaims, and of the ResourceClaims that its spec names.
 
