@@ -23,9 +23,8 @@ from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import join_first_few, term_text
-from berth_server.kinds.pod.plugins.nodes import nodes_selected_by, tolerated
+from berth_server.kinds.pod.plugins.nodes import daemon_candidates, nodes_selected_by, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.daemon_nodes import daemon_candidates
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_of
 from berth_server.objects.advice import REFUSED, Cause

@@ -26,7 +26,7 @@ from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.participant import Participant
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.templates import NEW, pod_manifest, resembles
-from berth_server.kinds.pod.simulation.daemon_nodes import daemon_candidates
+from berth_server.kinds.pod.plugins.nodes import daemon_candidates
 from berth_server.objects.candidate import POD
 from berth_server.objects.item import Item
 from berth_server.objects.json_values import at

@@ -13,10 +13,11 @@ from numpy.typing import NDArray
 
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_selectors import any_term
-from berth_server.kinds.pod.model.spec import PodNeeds
-from berth_server.kinds.pod.model.taints import Taint, Toleration, first_untolerated
-from berth_server.objects.candidate import Candidate
+from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.model.taints import NO_SCHEDULE, Taint, Toleration, first_untolerated
+from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
@@ -80,6 +81,23 @@ def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
     if affinity_effects is not None:
         mask &= any_term(view, affinity_effects)
     return mask
+
+
+def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> list[int]:
+    """Return the rows of the candidates on which a DaemonSet would create the item, or keep one that `is_running`.
+
+    The DaemonSet controller considers only the node selector, node affinity and taints, and not whether the Pod fits.
+    """
+    if item.kind != POD:
+        return list(range(len(view.columns)))  # only Pods have such rules
+    needs = needs_of(item)
+    tolerations = needs.tolerations
+    if is_running:
+        # A NoSchedule taint prevents a new Pod, but removes none that runs.
+        tolerations = (Toleration(key="", operator="Exists", value="", effect=NO_SCHEDULE), *tolerations)
+    is_eligible = nodes_selected_by(view, needs) & tolerated(view, tolerations)
+    rows: list[int] = np.flatnonzero(is_eligible).tolist()
+    return rows
 
 
 def nodes_with_conflict(view: View, effect_type: type[T], conflicts: Callable[[T], bool]) -> Mask:

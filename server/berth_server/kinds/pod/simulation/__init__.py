@@ -2,6 +2,5 @@
 
 - `changes`: implements `KindSimulation`. It copies and cordons Nodes, and recreates Pods.
 - `manifest_changes`: routes a manifest to a scheduler, pins it to its Node, or applies it over an existing object.
-- `daemon_nodes`: the Nodes on which a DaemonSet wants a Pod.
 - `admission/`: predicts how the API server would change a manifest, and whether it would refuse the manifest.
 """
