@@ -18,6 +18,7 @@ from berth_server.kinds.pod.simulation.admission.values import (
     containers,
     containers_peak,
     format_amount,
+    host_ports,
     parse_quantities,
 )
 from berth_server.objects.faults import shown
@@ -40,7 +41,7 @@ def violations(spec: JSON) -> Iterator[str]:
 
 
 def _host_port_violations(spec: JSON) -> Iterator[str]:
-    ports = list(_ports_with_host_port(spec))
+    ports = list(host_ports(objects_in_list(spec.get("containers"))))
     if spec.get("hostNetwork") is True:
         for port in ports:
             if port["hostPort"] != port.get("containerPort"):
@@ -54,13 +55,6 @@ def _host_port_violations(spec: JSON) -> Iterator[str]:
     for (port_and_protocol, _host_ip), count in uses.items():
         if count > 1:
             yield f"hostPort {port_and_protocol} is given twice"
-
-
-def _ports_with_host_port(spec: JSON) -> Iterator[JSON]:
-    for container in objects_in_list(spec.get("containers")):
-        for port in objects_in_list(container.get("ports")):
-            if port.get("hostPort"):
-                yield port
 
 
 def _toleration_violations(spec: JSON) -> Iterator[str]:
