@@ -54,11 +54,6 @@ class ImageLocality(IncrementalScore, WordedScore):
         return prepared[rows]
 
     @override
-    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
-        """Like `normalize`, for some of the raw scores. The bounds `low` and `high` are not needed."""
-        return raw_scores
-
-    @override
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the score of one row, for display."""
         return int(prepared[row])
