@@ -140,22 +140,18 @@ class SnapshotStore(Store):
 
     @override
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
     @override
     async def apply(self, write: ObjectWrite) -> Identity:
-        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
     @override
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
-        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
     @override
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
 

@@ -199,7 +199,6 @@ class InterPodAffinity(KubeSchedulerMessages, CountsExclusions, PredictsCopies, 
 
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
-        """Return the sum of weights."""
         return prepared.weight_sums[rows]
 
     @override
@@ -213,7 +212,6 @@ class InterPodAffinity(KubeSchedulerMessages, CountsExclusions, PredictsCopies, 
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
-        """Return the sum of weights."""
         return int(prepared.weight_sums[row])
 
     @override

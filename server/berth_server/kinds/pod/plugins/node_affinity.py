@@ -131,7 +131,6 @@ class NodeAffinity(KubeSchedulerMessages, Configurable, LabelFilter, Incremental
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the node selector and all node affinity terms."""
         needs = needs_of(item)
         return needs.selector, needs.nodes, needs.preferred_nodes
 
@@ -141,7 +140,6 @@ class NodeAffinity(KubeSchedulerMessages, Configurable, LabelFilter, Incremental
 
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
-        """Return the sum of weights."""
         return prepared.weights[rows]
 
     @override
@@ -155,7 +153,6 @@ class NodeAffinity(KubeSchedulerMessages, Configurable, LabelFilter, Incremental
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
-        """Return the sum of weights."""
         return int(prepared.weights[row])
 
     @override

@@ -41,7 +41,6 @@ class NodeDeclaredFeatures(KubeSchedulerMessages, LabelFilter):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the features that the Pod needs."""
         return needs_of(item).features
 
     @override

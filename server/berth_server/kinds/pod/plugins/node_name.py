@@ -28,7 +28,6 @@ class NodeName(KubeSchedulerMessages, LabelFilter):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the node name."""
         return item.assigned_name
 
     @override

@@ -35,7 +35,6 @@ class NodePorts(KubeSchedulerMessages, FilterPlugin, CountsExclusions):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the host ports."""
         return needs_of(item).host_ports
 
     @override

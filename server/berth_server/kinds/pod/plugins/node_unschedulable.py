@@ -40,7 +40,6 @@ class NodeUnschedulable(KubeSchedulerMessages, LabelFilter):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the tolerations."""
         return needs_of(item).tolerations
 
     @override

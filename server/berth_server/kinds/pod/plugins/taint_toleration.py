@@ -56,7 +56,6 @@ class TaintToleration(KubeSchedulerMessages, LabelFilter, IncrementalScore, Word
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the tolerations."""
         return tolerations_of(item)
 
     @override

@@ -110,5 +110,4 @@ class VolumeBinding(KubeSchedulerMessages, ReservePlugin, ScorePlugin, WordedSco
 
     @override
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
-        """Return no writes."""
         return ()
