@@ -13,22 +13,20 @@ from berth_server.api import group_results, requests, results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.auth.callers import calling
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
 Answer = TypeVar("Answer")
 _NOT_LEADING: Final = frozenset({Reason.NOT_LEADER, Reason.NO_LEADER, Reason.NOT_SYNCED})
 
 
-class _AuditedCall:
+class _AuditedCall(Frozen):
     """The audit line of one call. `fields` describe the object that the call is about."""
 
-    __slots__ = ("_caller", "_fields", "_log", "_verb")
-
-    def __init__(self, log: Log, verb: str, caller: str, fields: dict[str, str]) -> None:
-        self._log = log
-        self._verb = verb
-        self._caller = caller
-        self._fields = fields
+    audit_log: Log
+    verb: str
+    caller: str
+    fields: dict[str, str]
 
     async def run(self, work: Awaitable[Answer]) -> Answer:
         """Await `work` and log any failure, including cancellation: a cancelled write may still have been applied."""
@@ -36,7 +34,7 @@ class _AuditedCall:
             return await work
         except PlacementError as error:
             # Drivers keep asking a standby, which has logged its state already. Like an empty Pop, that gets no line.
-            if self._verb != "pop" or error.reason not in _NOT_LEADING:
+            if self.verb != "pop" or error.reason not in _NOT_LEADING:
                 self.log(error.reason.value)
             raise
         except BaseException as error:
@@ -45,8 +43,8 @@ class _AuditedCall:
 
     def log(self, outcome: str, **more_fields: str) -> None:
         """Write the line with this outcome."""
-        fields = self._fields | more_fields
-        self._log.info("call", verb=self._verb, caller=self._caller, outcome=outcome, **fields)
+        fields = self.fields | more_fields
+        self.audit_log.info("call", verb=self.verb, caller=self.caller, outcome=outcome, **fields)
 
 
 class AuditedService(Service):

@@ -178,11 +178,13 @@ class ItemRedactor:
         return _redact_evictions(answer, visible_namespaces)
 
     async def redact_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
-        """Hide the terminating items whose end a remedy waits for."""
-        named_namespaces: set[str] = set()
+        """Hide the terminating items whose end a remedy waits for. `count` still counts all."""
+        visible = await self._visible_among({item.namespace for remedy in remedies for item in remedy.awaited})
+        redacted = []
         for remedy in remedies:
-            named_namespaces.update(item.namespace for item in remedy.awaited)
-        return _redact_awaited(remedies, await self._visible_among(named_namespaces))
+            visible_items = [item for item in remedy.awaited if item.namespace in visible]
+            redacted.append(replace(remedy, awaited=visible_items))
+        return redacted
 
     async def _redact_cause(self, cause: Cause | None) -> Cause | None:
         if cause is None:
@@ -197,15 +199,6 @@ class ItemRedactor:
         if await self._authorizer.allows(rights.ITEMS):  # a right without a namespace is cluster-wide
             return namespaces
         return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
-
-
-def _redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
-    """Return remedies that name terminating items only in the `visible` namespaces. `count` still counts all."""
-    redacted = []
-    for remedy in remedies:
-        visible_items = [item for item in remedy.awaited if item.namespace in visible]
-        redacted.append(replace(remedy, awaited=visible_items))
-    return redacted
 
 
 def _redact_notes(answer: ExplainResult, visible: Container[str]) -> ExplainResult:
