@@ -220,6 +220,9 @@ class IndexedModel(ControllerModel):
     def keeps(self, pod: OwnedPod) -> bool:
         return super().keeps(pod) and self._is_wanted(pod.pod_index)
 
+    def _active_pods_at(self, pod_index: int) -> list[OwnedPod]:
+        return [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
+
     def _classify(self, indexes: Iterable[int]) -> None:
         """Put each of the indexes into `_changing_indexes`, into `_outdated_indexes`, or into neither."""
         for pod_index in indexes:

@@ -64,7 +64,7 @@ class DaemonSetModel(IndexedModel):
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateDaemonSet`."""
-        changing = {pod_index: self._active_pods_on(pod_index) for pod_index in sorted(self._changing_indexes)}
+        changing = {pod_index: self._active_pods_at(pod_index) for pod_index in sorted(self._changing_indexes)}
         step = self._fix_pod_counts(changing, chance)
         if step.create or step.delete:
             return step
@@ -75,9 +75,6 @@ class DaemonSetModel(IndexedModel):
         if max_surge:
             return self._start_beside_old(changing, max_surge, chance)
         return self._delete_old(changing, max_unavailable, chance)
-
-    def _active_pods_on(self, pod_index: int) -> list[OwnedPod]:
-        return [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
 
     def _fix_pod_counts(self, changing: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""

@@ -54,10 +54,6 @@ def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance:
     return RefusedUpdate(problem, "patch spec.updateStrategy by hand first")
 
 
-def _selector_of(spec: JSON) -> Selector | None:
-    return compile_selector(at(spec, "selector"), "", Faults())
-
-
 def _has_rolling_update(stored: StoredController | None) -> bool:
     """Whether the running workload is known to have the field `rollingUpdate`."""
     if stored is None:
@@ -93,7 +89,7 @@ def _immutable_fields(spec: JSON) -> JSON:
     """Return the immutable fields in a form that defaults and controllers do not affect."""
     claims = spec.get("volumeClaimTemplates")
     return {
-        "selector": _without_hash(_selector_of(spec)),
+        "selector": _without_hash(compile_selector(at(spec, "selector"), "", Faults())),
         "serviceName": spec.get("serviceName") or "",
         "podManagementPolicy": spec.get("podManagementPolicy") == "Parallel",
         "volumeClaimTemplates": [_comparable_claim(claim) for claim in claims] if isinstance(claims, list) else [],

@@ -147,10 +147,7 @@ class StatefulSetModel(IndexedModel):
         return unavailable_indexes + highest_first[:stops_allowed]
 
     def _active_pods_in(self, indexes: list[int]) -> list[OwnedPod]:
-        pods = []
-        for pod_index in indexes:
-            pods += [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
-        return pods
+        return [pod for pod_index in indexes for pod in self._active_pods_at(pod_index)]
 
     @override
     def _is_wanted(self, pod_index: int) -> bool:
