@@ -146,7 +146,8 @@ class ResourceEndpoint:
         fresh, so such a watch does not reset the age of the data.
         """
         async with self._open_watch(since, seconds) as response:
-            await _raise_for_status(response)
+            if response.status != HTTPStatus.OK:
+                raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
             if feeds_view:
                 self._health.record_success()
                 self.is_inside_event = False
@@ -174,8 +175,3 @@ class ResourceEndpoint:
         path = self.api.path()
         accept = METADATA_ONLY if self._followed.metadata_only else JSON_TYPE
         return self._connection.stream(path, params=params, accept=accept, silence=self._silence, age=self._health.age)
-
-
-async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
-    if response.status != HTTPStatus.OK:
-        raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
