@@ -95,11 +95,16 @@ def list_query(request: ListRequest, default_kind: str = "") -> ListQuery:
 async def preview_request(
     request: PreviewPreemptionRequest, pause: ShortSteps, *, deadline: float | None
 ) -> PreviewRequest:
-    """Decode a PreviewPreemption. `pause` lets other tasks run while the manifests of an inline group are decoded."""
+    """Decode a PreviewPreemption."""
     check = Violations()
-    what: ItemRef | GroupRef | InlineGroup
-    if request.HasField("inline_group"):
-        what = await inline_group(request.inline_group, "inline_group", check, pause)
-    else:
-        what = parts.item_or_group(request, check)
+    what = await _preemptor(request, check, pause)
     return check.result_or_raise(PreviewRequest(what, parts.read_options(request.read, deadline, check)))
+
+
+async def _preemptor(
+    request: PreviewPreemptionRequest, check: Violations, pause: ShortSteps
+) -> ItemRef | GroupRef | InlineGroup:
+    """Decode what is to be placed. `pause` lets other tasks run while the manifests of an inline group are decoded."""
+    if request.HasField("inline_group"):
+        return await inline_group(request.inline_group, "inline_group", check, pause)
+    return parts.item_or_group(request, check)
