@@ -286,9 +286,7 @@ def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
 
 def with_ownership(item: Item, ownership: Ownership) -> Item:
     """Record in the Pod whether this server allocates devices. Only our Pods that may need devices are changed."""
-    needs = needs_of(item)
-    may_need_devices = needs.resource_claims or needs.extended  # a device may back an extended resource
-    if not may_need_devices:
+    if not needs_of(item).may_need_devices:
         return item
     if _why_not_ours(item, ownership) is not None:
         return item
