@@ -5,6 +5,10 @@ group, lets a watch lag or break, fails a write, stalls the driver, makes a call
 the leader. The cluster makes progress by itself, and the steps only disturb it. Otherwise few histories would reach a
 bind.
 
+A history has 50 steps on a cluster of up to four candidates and eight items. `make test` runs the first 8 histories,
+and `make test-all` the first 2,000. A change of the rules gives every history's number a new meaning, so each bug that
+the machine finds also gets a unit test.
+
 The machine does not cover gRPC, HTTP, the election, paged lists, restores of etcd, other schedulers, or groups that are
 large or whose members differ. Each has its own tests.
 
