@@ -27,11 +27,7 @@ import numpy as np
 from berth_server.framework.cached_class import CachedClass, compute_class
 from berth_server.framework.cached_totals import CachedTotals
 from berth_server.framework.cycle import ALL, Cycle
-from berth_server.framework.cycle_state import (
-    CycleState,
-    assemble,
-    prepare_some,
-)
+from berth_server.framework.cycle_state import CycleState, assemble, prepare_some
 from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, PluginError, Prepared
 from berth_server.framework.merged_codes import fixed_filter_codes, merge_codes
 from berth_server.framework.profile import Profile

@@ -17,13 +17,7 @@ import msgspec
 
 from berth.manifests.metadata import non_string_entries
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.json_repair import (
-    REJECTED,
-    containers,
-    is_too_deep,
-    repaired,
-    without,
-)
+from berth_server.objects.json_repair import REJECTED, containers, is_too_deep, repaired, without
 from berth_server.objects.resources import Identity, Resource, is_version
 
 ResourceT = TypeVar("ResourceT", bound=Resource)

@@ -3,9 +3,7 @@
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.headcount import (
-    headcount,
-)
+from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.group import Group
 from berth_server.queue.entry import GroupBoost

@@ -4,14 +4,7 @@ An error has the metadata KEPT if the reservation stays, so that the client may 
 """
 
 from berth_server.api.errors import KEPT, PlacementError, Reason
-from berth_server.api.ports import (
-    ConflictError,
-    FencedError,
-    KubeError,
-    NotFoundError,
-    RefusedError,
-    ThrottledError,
-)
+from berth_server.api.ports import ConflictError, FencedError, KubeError, NotFoundError, RefusedError, ThrottledError
 from berth_server.api.requests import BindGroupRequest
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.descriptions import stale_item

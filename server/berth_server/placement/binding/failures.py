@@ -10,12 +10,7 @@ from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Final
 
-from berth_server.api.ports import (
-    KubeError,
-    NotFoundError,
-    OutcomeUnknownError,
-    RefusedError,
-)
+from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason

@@ -22,11 +22,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.mobility import Mobility
 from berth_server.placement.preemption.search.sparing import Slack, find_needed
-from berth_server.placement.preemption.search.units import (
-    BlockerIndex,
-    Unit,
-    Units,
-)
+from berth_server.placement.preemption.search.units import BlockerIndex, Unit, Units
 from berth_server.placement.preemption.search.work import FILTER_WORK
 
 _Check = Callable[[Collection[Unit], Sequence[Placed]], Awaitable[bool]]
