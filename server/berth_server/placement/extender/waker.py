@@ -147,7 +147,6 @@ class Waker:
                 self._has_changes.set()
 
     def _waits_for_other_scheduler(self, item: Item) -> bool:
-        """Whether the item waits for another scheduler."""
         return _is_pending(item) and not self._reader.kind(item).eligibility.is_ours(item)
 
     async def run(self) -> None:

@@ -50,7 +50,6 @@ class ExistingRunAntiAffinity(SignPlugin):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the labels."""
         return frozenset(item.labels.items())
 
     @override

@@ -48,7 +48,6 @@ class LeavingPods(SignPlugin):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the job and the name of the workspace."""
         return item.job, parsed(item).workspace_name
 
     @override

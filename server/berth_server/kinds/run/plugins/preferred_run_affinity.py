@@ -28,7 +28,6 @@ class PreferredRunAffinity(ScorePlugin, WordedScore):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the preferred terms."""
         spec = parsed(item)
         return spec.preferred_affinity, spec.preferred_anti
 
