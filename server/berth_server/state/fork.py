@@ -333,8 +333,5 @@ def _candidates_with_uids(state: ClusterState, uids: Sequence[str]) -> list[tupl
 
 def _items_on_candidates(state: ClusterState, candidate_uids: Sequence[str]) -> list[Item]:
     """Return the items that occupy any of these candidates, each once."""
-    item_uids: list[str] = []
-    for candidate_uid in candidate_uids:
-        item_uids += state.occupancy.ledger.items_on(candidate_uid)
-    distinct_uids = dict.fromkeys(item_uids)
-    return [state.items[uid] for uid in distinct_uids if uid in state.items]
+    by_uid = {item.uid: item for uid in candidate_uids for item in state.items_placed_on(uid)}
+    return list(by_uid.values())

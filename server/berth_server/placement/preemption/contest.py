@@ -178,17 +178,9 @@ class Contest:
                 for item in state.kept_places.nominees_on(candidate)
                 if is_foreign_and_pending(item, self._reader.kind(item))
             ]
-            if pods and not self._has_terminating_item(uid):
+            if pods and not any(item.terminating for item in state.items_placed_on(uid)):
                 being_bound += [Placed(pod, uid) for pod in pods]
         return being_bound
-
-    def _has_terminating_item(self, candidate_uid: str) -> bool:
-        state = self._reader.state
-        for uid in state.occupancy.ledger.items_on(candidate_uid):
-            item = state.items.get(uid)
-            if item is not None and item.terminating:
-                return True
-        return False
 
     def _find_nominated_candidates(self) -> set[str]:
         """Return the UIDs of the candidates to which items of Berth are nominated."""

@@ -373,5 +373,4 @@ def _terminating_on_nominated(state: ClusterState, item: Item) -> list[str]:
     candidate = state.candidate_named(item.pool, item.nominated)
     if candidate is None or candidate.pool != item.pool:
         return []
-    placed = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
-    return [other.uid for other in placed if other is not None and other.terminating]
+    return [other.uid for other in state.items_placed_on(candidate.uid) if other.terminating]
