@@ -11,6 +11,7 @@ from typing import Protocol
 
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import pending_members
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.wait import Wait, WaitReason
@@ -63,3 +64,10 @@ class PostFilter(Protocol):
         For example, preemption reads the priority. Entries that differ in this value do not share a result.
         """
         ...
+
+
+def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
+    """Return the item that has found no place, or the waiting members of the tree that has found none."""
+    if isinstance(preemptor, Item):
+        return [preemptor]
+    return pending_members(preemptor.tree)

@@ -9,11 +9,12 @@ Each method returns the result with which the cycle ends, or None if the cycle m
 from dataclasses import dataclass
 
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import pending_members
 from berth_server.placement.context.attempts import CycleResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, result_left_to_caller, why_left_to_caller
 from berth_server.placement.groups.holds import find_foreign_member_error
-from berth_server.placement.groups.results import GroupCycleResult, list_pending
+from berth_server.placement.groups.results import GroupCycleResult
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.wait import Wait, WaitReason
 
@@ -27,7 +28,7 @@ class TreeOwnership:
 
     def refuse_if_foreign(self, ready: ReadyTree) -> GroupCycleResult | None:
         """Refuse a tree with a waiting member that belongs to another scheduler."""
-        error = find_foreign_member_error(self._reader, list_pending(ready))
+        error = find_foreign_member_error(self._reader, pending_members(ready.tree))
         if error is None:
             return None
         wait = Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],))
@@ -39,7 +40,7 @@ class TreeOwnership:
 
     def refuse_if_left_to_caller(self, ready: ReadyTree) -> GroupCycleResult | None:
         """Refuse a tree that a label leaves to a caller, unless a caller waits in line for it."""
-        wait = why_left_to_caller(self._reader, [*ready.objects.values(), *list_pending(ready)])
+        wait = why_left_to_caller(self._reader, [*ready.objects.values(), *pending_members(ready.tree)])
         if wait is None:
             return None
         root = ready.objects[ready.tree.uid]
@@ -50,7 +51,7 @@ class TreeOwnership:
         if waiter is None or waiter.member is None:
             return None
         unwanted_uids = self._trees.members_of_other_executions(waiter.member)
-        if not any(item.uid in unwanted_uids for item in list_pending(ready)):
+        if not any(item.uid in unwanted_uids for item in pending_members(ready.tree)):
             return None
 
         message = f"its caller waits for the run of {waiter.member.title}, which has no member to place"

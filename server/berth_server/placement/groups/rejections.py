@@ -126,7 +126,7 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
     exist. If its workers said `Unschedulable`, an autoscaler would add Nodes for them, and those would stay empty for
     as long as the gang waits. So the members get another reason.
     """
-    members = [item for leaf in leaves(tree) for item in leaf.pending]
+    members = pending_members(tree)
     refusals = await blocking_refusals(reader, tree, profile, pause)
     if not refusals:
         return wait

@@ -13,7 +13,6 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.clock import Clock
-from berth_server.objects.item import Item
 from berth_server.placement.context.attempts import CycleResult, FinalOutcome
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import PARTLY_BOUND, is_left_to_caller
@@ -22,11 +21,6 @@ from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservation_records import Reservation
 
 GroupCycleResult = CycleResult[ReserveGroupResult]
-
-
-def list_pending(ready: ReadyTree) -> list[Item]:
-    """Return the members of a tree that have yet to be placed."""
-    return [item for leaf in leaves(ready.tree) for item in leaf.pending]
 
 
 def count_pending(ready: ReadyTree) -> int:

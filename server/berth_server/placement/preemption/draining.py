@@ -17,12 +17,12 @@ from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.post_filter import PostFilterRequest
+from berth_server.placement.cycle.post_filter import PostFilterRequest, pending_of
 from berth_server.placement.preemption.actuator import Actuator
 from berth_server.placement.preemption.ongoing import Ongoing, subject_of
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.validity import Validator, pending_of
+from berth_server.placement.preemption.validity import Validator
 from berth_server.placement.preemption.waits import PreemptionWait, format_suffix, wait_for_place
 
 _AWAITS_DEVICES: Final = (

@@ -22,7 +22,7 @@ from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.model.tree import Leaf, Tree, leaves, map_pending_members
+from berth_server.groups.model.tree import Leaf, Tree, map_pending_members, pending_members
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
@@ -126,7 +126,7 @@ class Previewer:
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
             return _without_preemption(result, verdict)  # more capacity would not help
 
-        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        members = pending_members(ready.tree)
         plan = None
         if len(outcome.placed) < len(members):
             plan = await self._planner.for_tree(ready, profile=profile, pause=self._steps, after=outcome)

@@ -32,6 +32,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.post_filter import pending_of
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
@@ -379,10 +380,3 @@ def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
     if not uid_sets:
         return None
     return frozenset[str]().union(*uid_sets)
-
-
-def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
-    """Return the items that a preemptor wants to place."""
-    if isinstance(preemptor, Item):
-        return [preemptor]
-    return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
