@@ -141,6 +141,11 @@ class ObjectRef(Frozen):
     name: str
     uid: str = ""
 
+    @property
+    def title(self) -> str:
+        """The object's name for messages."""
+        return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
+
 
 class Store(Protocol):
     """Lists, watches, patches and binds Kubernetes objects. One contract test suite covers all implementations."""

@@ -160,12 +160,12 @@ class EmbeddedStore(Store):
         """Like an API server, it sets PodScheduled, clears the nomination and keeps the generation."""
         stored = self._find_by_name(ref)
         if ref.uid and ref.uid != stored.uid:
-            raise ConflictError(f"{_title_of(ref)} has the uid {stored.uid}, not {ref.uid}")
+            raise ConflictError(f"{ref.title} has the uid {stored.uid}, not {ref.uid}")
         _check_version(ref, stored, str(version))
 
         old = _decode_json(stored)
         if not is_bindable(old):
-            raise ConflictError(f"{_title_of(ref)} is already assigned, gated or terminating")
+            raise ConflictError(f"{ref.title} is already assigned, gated or terminating")
         new = with_binding(old, target, self._now())
         await self._commit(ref, EventType.MODIFIED, self._encode_next(new, stored.uid))
 
@@ -237,7 +237,7 @@ class EmbeddedStore(Store):
         stored = self._find(ref)
         _check_version(ref, stored, metadata.get("resourceVersion"))
         if metadata.get("uid", stored.uid) != stored.uid:
-            raise ConflictError(f"{_title_of(ref)} has the uid {stored.uid}, not {metadata['uid']}")
+            raise ConflictError(f"{ref.title} has the uid {stored.uid}, not {metadata['uid']}")
 
         old = _decode_json(stored)
         new = with_update(old, raw, keeps_status=self._scheme.api(ref.kind).has_status)
@@ -276,7 +276,7 @@ class EmbeddedStore(Store):
         objects = self._objects.setdefault(new.kind, {})
         existing = objects.setdefault((new.namespace, new.name), new)
         if existing is not new:
-            raise ConflictError(f"{_title_of(ObjectRef(new.kind, new.namespace, new.name))} already exists")
+            raise ConflictError(f"{ObjectRef(new.kind, new.namespace, new.name).title} already exists")
         self._version += 1
         new.version = self._version
         self._histories[new.kind].skip_to(self._version)
@@ -294,9 +294,9 @@ class EmbeddedStore(Store):
     def _find(self, ref: ObjectRef) -> _Stored:
         stored = self._objects.get(ref.kind, {}).get((ref.namespace, ref.name))
         if stored is None:
-            raise NotFoundError(f"{_title_of(ref)} does not exist")
+            raise NotFoundError(f"{ref.title} does not exist")
         if ref.uid and ref.uid != stored.uid:
-            raise NotFoundError(f"{_title_of(ref)} has the uid {stored.uid}, not {ref.uid}")
+            raise NotFoundError(f"{ref.title} has the uid {stored.uid}, not {ref.uid}")
         return stored
 
     def _find_by_name(self, ref: ObjectRef) -> _Stored:
@@ -307,7 +307,7 @@ class EmbeddedStore(Store):
         """Return the reference and the encoding of a new object, without storing it. Raises ConflictError."""
         ref = self._ref_of(raw)
         if (ref.namespace, ref.name) in self._objects.get(ref.kind, {}):
-            raise ConflictError(f"{_title_of(ref)} already exists")
+            raise ConflictError(f"{ref.title} already exists")
         uid = metadata.get("uid") or self._new_uid()
         created = metadata.get("creationTimestamp") or format_time(self._now())
         completed_metadata = {**metadata, "uid": uid, "creationTimestamp": created}
@@ -350,8 +350,4 @@ def _identity_of(raw: JSON) -> Identity:
 
 def _check_version(ref: ObjectRef, stored: _Stored, version: str | None) -> None:
     if version and version != str(stored.version):
-        raise ConflictError(f"{_title_of(ref)} is at version {stored.version}, not {version}")
-
-
-def _title_of(ref: ObjectRef) -> str:
-    return f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"
+        raise ConflictError(f"{ref.title} is at version {stored.version}, not {version}")

@@ -266,7 +266,7 @@ class Reconciler(Timed):
         def starting(ref: ObjectRef) -> None:
             nonlocal title
             work.awaits_slot = False
-            title = _title_of(ref)
+            title = ref.title
 
         try:
             await self._dispatcher.send_if_needed(work.needed, lane, starting)
@@ -296,12 +296,6 @@ class Reconciler(Timed):
         work.backoff_until = self._clock.monotonic() + seconds
         if work.desired is not _nothing:
             work.due = min(work.due, work.backoff_until)
-
-
-def _title_of(ref: ObjectRef) -> str:
-    if ref.namespace:
-        return f"{ref.kind} {ref.namespace}/{ref.name}"
-    return f"{ref.kind} {ref.name}"
 
 
 def _nothing() -> None:
