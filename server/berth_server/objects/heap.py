@@ -62,6 +62,14 @@ class LazyHeap(Generic[KeyT, RankT]):
             heappop(heap)
         return None
 
+    def first_rank(self, default: RankT) -> RankT:
+        """Return the lowest rank, or `default` if the heap is empty."""
+        head = self.head()
+        if head is None:
+            return default
+        rank, _key = head
+        return rank
+
     def first(self) -> KeyT:
         """Return the first key without removing it. The heap must not be empty."""
         head = self.head()

@@ -317,14 +317,7 @@ class ClassRepresentatives:
 
     def next_deadline(self) -> float:
         """Return when the next wait of a class, or for a driver, ends, in monotonic seconds, or infinity."""
-        return min(self._next_driver_deadline(), self._next_wait_end())
-
-    def _next_driver_deadline(self) -> float:
-        head = self._driver_deadlines.head()
-        if head is None:
-            return inf
-        deadline, _uid = head
-        return deadline
+        return min(self._driver_deadlines.first_rank(default=inf), self._next_wait_end())
 
     def _next_wait_end(self) -> float:
         head = self._queues.unschedulable.deadlines.head()
@@ -345,7 +338,7 @@ class ClassRepresentatives:
                 entry_class.wait = replace(entry_class.wait, until=now + _RECOUNT_SECONDS)
                 self._queues.wake_at(entry_class, now + _RECOUNT_SECONDS)
 
-        while self._next_driver_deadline() <= now:
+        while self._driver_deadlines.first_rank(default=inf) <= now:
             uid = self._driver_deadlines.pop()
             assert uid is not None
             info = self._queues.info_by_uid.get(uid)

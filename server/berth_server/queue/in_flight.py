@@ -105,7 +105,7 @@ class InFlightEvents:
 
     def _trim(self) -> None:
         """Drop the events that every attempt in flight has already seen."""
-        seen_by_all = self._oldest_snapshot()
+        seen_by_all = self._snapshots.first_rank(default=self._position)  # all, if no attempt is in flight
         if seen_by_all == self._position:
             self._locations.clear()
         while self._events:
@@ -116,11 +116,3 @@ class InFlightEvents:
             indexed_as = index_key(event.change, event.pool)
             if self._newest[indexed_as] == position:
                 del self._newest[indexed_as]
-
-    def _oldest_snapshot(self) -> int:
-        """Return the position of the oldest snapshot, or the end of the log if no attempt is in flight."""
-        head = self._snapshots.head()
-        if head is None:
-            return self._position
-        position, _attempt = head
-        return position

@@ -119,11 +119,7 @@ class Heartbeats:
 
     def next_change(self) -> float:
         """Return the next monotonic time at which `advance` may find a change, or infinity if there is none."""
-        head = self._due.head()
-        if head is None:
-            return math.inf
-        due_at, _uid = head
-        return due_at
+        return self._due.first_rank(default=math.inf)
 
     def _update_pulse(self, uid: str, monotonic: float, wall: int) -> Pulse:
         """Evaluate a candidate's heartbeat, store and return its pulse, and set the timer for the next change."""
