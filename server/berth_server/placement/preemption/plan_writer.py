@@ -50,31 +50,6 @@ _FAILED: Final = "failed"
 """The outcome, as the metric labels it, of a preemption in which an eviction was forbidden. It stops the others."""
 
 
-class _VictimRemoval:
-    """One try at removing a preemption's victims, whose units are removed concurrently.
-
-    The try stops if the preemption ends, if a member stops waiting, or if the API server forbids one eviction.
-    """
-
-    def __init__(self, ongoing: Ongoing, table: OngoingTable, evictor: Evictor) -> None:
-        self._ongoing = ongoing
-        self._table = table
-        self._evictor = evictor
-        self._member_count = len(ongoing.waiting)
-
-    async def remove_unit(self, eviction: Eviction) -> bool:
-        """Remove the victims of one unit. Return whether all writes succeeded."""
-        is_done = await self._evictor.remove(eviction, self._is_still_wanted)
-        if eviction.is_refused:
-            self._ongoing.label_if_unscheduled = _FAILED
-        return is_done
-
-    def _is_still_wanted(self) -> bool:
-        has_failed = self._ongoing.label_if_unscheduled == _FAILED
-        all_still_wait = len(self._ongoing.waiting) == self._member_count
-        return self._table.is_current(self._ongoing) and all_still_wait and not has_failed
-
-
 @dataclass(eq=False)
 class PlanWriter:
     """Makes single tries of a preemption's writes. `Actuator` decides what follows from each result."""
@@ -113,16 +88,10 @@ class PlanWriter:
         try:
             return await dry_run
         finally:
-            self._finish_dry_run(dry_run)
-
-    def _finish_dry_run(self, dry_run: DryRun) -> None:
-        """Forget a dry run, and repeat the review that it may have held up.
-
-        A review gives up no lost place while a dry run is in flight. That dry run's preemption may be what has taken
-        the place, and gives it back if the dry run fails.
-        """
-        self._table.dry_runs.discard(dry_run)
-        self._request_review()
+            # A review gives up no lost place while a dry run is in flight, so repeat it. That dry run's preemption may
+            # be what has taken the place, and gives it back if the dry run fails.
+            self._table.dry_runs.discard(dry_run)
+            self._request_review()
 
     async def _wait_for_lower_priorities(self, ongoing: Ongoing) -> str:
         """Deal with the preemptions of lower priority whose victims this plan awaits. Return an objection, or "".
@@ -207,9 +176,24 @@ class PlanWriter:
         return _SUCCESS if are_announced else _INCOMPLETE
 
     async def _remove_victims(self, ongoing: Ongoing) -> bool:
-        """Evict the victims for as long as the preemptor needs all of them. Return whether all writes succeeded."""
-        removal = _VictimRemoval(ongoing, self._table, self._evictor)
-        return await for_each(ongoing.evictions, removal.remove_unit)
+        """Evict the units of victims concurrently. Return whether all writes succeeded.
+
+        The try stops if the preemption ends, if a member stops waiting, or if the API server forbids one eviction.
+        """
+        member_count = len(ongoing.waiting)
+
+        def is_still_wanted() -> bool:
+            has_failed = ongoing.label_if_unscheduled == _FAILED
+            all_still_wait = len(ongoing.waiting) == member_count
+            return self._table.is_current(ongoing) and all_still_wait and not has_failed
+
+        async def remove_unit(eviction: Eviction) -> bool:
+            is_done = await self._evictor.remove(eviction, is_still_wanted)
+            if eviction.is_refused:
+                ongoing.label_if_unscheduled = _FAILED
+            return is_done
+
+        return await for_each(ongoing.evictions, remove_unit)
 
     async def find_objection(self, ongoing: Ongoing) -> str:
         """Return why a preemption's plan no longer holds, or ""."""
