@@ -16,7 +16,7 @@ from berth_server.api.decisions import Basis, Decision, DecisionsRequest, Decisi
 from berth_server.api.errors import FieldViolation, PlacementError, Reason
 from berth_server.api.results import Diagnosis
 from berth_server.framework.cycle import Cycle
-from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.objects.clock import Clock
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -159,16 +159,13 @@ def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
 
 
 def of_group(state: ClusterState, outcome: Outcome) -> Result:
-    """Return the result for a tree of groups. The candidates of its placements must be in `state`."""
-    placements = tuple(
-        Placement(
-            member.item.kind,
-            member.item.name,
-            member.item.uid,
-            state.candidates[member.candidate].name,
-            member.candidate,
-        )
-        for member in outcome.placed
-    )
+    """Return the result for a tree of groups."""
     # A tree has no counts of rejected candidates, only a message.
-    return Result(placements, Diagnosis(considered=0, feasible=0, reasons=(), message=outcome.message))
+    diagnosis = Diagnosis(considered=0, feasible=0, reasons=(), message=outcome.message)
+    return Result(tuple(placement_of(state, member) for member in outcome.placed), diagnosis)
+
+
+def placement_of(state: ClusterState, member: Placed) -> Placement:
+    """Return a member's placement as a decision records it. Its candidate must be in `state`."""
+    item = member.item
+    return Placement(item.kind, item.name, item.uid, state.candidates[member.candidate].name, member.candidate)
