@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
-from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ItemRef, ReadOptions
+from berth_server.api.requests import Consistency, ExistingItem, GroupRef, HypotheticalItem, ItemRef, ReadOptions
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
@@ -163,21 +163,7 @@ class Reader:
         # Without a UID, `ref` means whichever item has the name now.
         if uid is not None and (not ref.uid or ref.uid == uid):
             return self.state.items[uid]
-
-        metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
-        if uid is None:
-            raise PlacementError(
-                Reason.UNKNOWN_ITEM,
-                f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}.",
-                metadata=metadata,
-            )
-        raise PlacementError(
-            Reason.STALE_ITEM,
-            f"{ref.kind} {ref.namespace}/{ref.name} was recreated: it has uid {uid} now, not {ref.uid}."
-            " Look it up again.",
-            metadata={**metadata, "uid": uid, "asked_uid": ref.uid},
-            retry_after=0.0,
-        )
+        raise not_found(ref, uid)
 
     def gang_execution(self, namespace: str, name: str, uid: str) -> Group | None:
         """Return the execution of a declared gang that a caller knows by this name and UID."""
@@ -372,6 +358,17 @@ class Reader:
                 f"the view is {age:.1f} s old and read.max_view_age is {read.max_view_age:.1f} s: try again later.",
                 metadata={"age_seconds": f"{age:.3f}"},
             )
+
+
+def not_found(ref: ExistingItem | GroupRef, uid: str | None) -> PlacementError:
+    """Return the error for an item or a group that is gone. `uid` is that of the object with its name now, if any."""
+    metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
+    if uid is None:
+        message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
+        return PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
+    message = f"{ref.kind} {ref.namespace}/{ref.name} was recreated: it has uid {uid} now, not {ref.uid}."
+    metadata |= {"uid": uid, "asked_uid": ref.uid}
+    return PlacementError(Reason.STALE_ITEM, f"{message} Look it up again.", metadata=metadata, retry_after=0.0)
 
 
 def _default_engines(engines: Engines, kinds: Kinds) -> dict[str, Engine]:

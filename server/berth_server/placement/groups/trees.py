@@ -33,7 +33,7 @@ from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import PLACED_BY, Item, is_waiting
 from berth_server.objects.workload import owner_of
-from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.reader import Reader, not_found
 from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -111,20 +111,13 @@ class Trees:
             return execution
 
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
-        metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:
             has_existed = bool(ref.uid)
             if not has_existed:
                 self._require_workload_api()  # the group may be missing only because Berth does not watch PodGroups
-            message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
-            raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
+            raise not_found(ref, uid=None)
         if ref.uid and ref.uid != group.uid:
-            raise PlacementError(
-                Reason.STALE_ITEM,
-                f"{group.title} was recreated: it has uid {group.uid} now, not {ref.uid}. Look it up again.",
-                metadata={**metadata, "uid": group.uid, "asked_uid": ref.uid},
-                retry_after=0.0,
-            )
+            raise not_found(ref, group.uid)
         return group
 
     def member_uid(self, what: GroupRef | ExistingItem) -> str:
