@@ -235,9 +235,7 @@ def _follows_from_earlier_loss(end: End, earlier_of_tree: _Ending) -> bool:
 def _becomes_cause_of_tree(end: End, earlier_of_tree: _Ending | None) -> bool:
     """Whether a member's end is remembered for its tree. A bind must not hide that another member was lost."""
     is_bind = end is End.HANDED_OVER
-    if is_bind:
-        return earlier_of_tree is None
-    return True
+    return not is_bind or earlier_of_tree is None
 
 
 def _with_cause(error: PlacementError, end_cause: EndCause) -> PlacementError:

@@ -79,7 +79,7 @@ class Turns:
         self.remember_member(uid, waiter.member)
         if is_new_turn:
             self._update_statuses(uid)
-        self._activate_entry(uid)
+        self._entries.retry_now(uid)
 
     def interrupt(self, uid: str) -> None:
         """Handle a call that has ended unserved: expect its caller back, and keep the places that it has won.
@@ -135,7 +135,7 @@ class Turns:
 
         self._update_statuses(uid)
         self._forget_member(uid)
-        self._activate_entry(uid)
+        self._entries.retry_now(uid)
 
     def _expect_back(self, uid: str, waiter: Waiter) -> None:
         waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
@@ -158,7 +158,7 @@ class Turns:
             return []
         places = list(preemption.plan.placed)
         self._preemption.end(uid, why="its caller has no call open", result="cancelled")
-        self._activate_entry(uid)
+        self._entries.retry_now(uid)
         return places
 
     def _free_kept_capacity(self, uid: str) -> None:
@@ -252,10 +252,6 @@ class Turns:
         return root is not None and bool(self._holds.unbound(root))
 
     # --- entries -----------------------------------------------------------------------------------------------------
-
-    def _activate_entry(self, uid: str) -> None:
-        """Have the queue try the entry at once, whatever backoff it had."""
-        self._context.queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def _waiting_items(self, uid: str) -> Sequence[Item]:
         """Return the waiting members of a tree, or else the entry's item."""

@@ -50,7 +50,7 @@ class ManifestItemBuilder:
 
         A manifest with the UID of an item of the cluster stands for that item, unless it `is_copy`.
         """
-        self._check_shape()
+        self.decode()  # checks the shape, on which admission relies
         kind = self._kinds[self._ref.kind]
         draft = self._admit_and_translate(kind, extra_caveats)
 
@@ -74,10 +74,6 @@ class ManifestItemBuilder:
             draft = self._pin_if_candidate_is_named(kind, draft)
         admitted = replace(draft.admitted, refusal="", charges=())
         return _ItemDraft(draft.item, admitted).finished()
-
-    def _check_shape(self) -> None:
-        """Raise unless the manifest can be decoded, because admission relies on its shape."""
-        self.decode()
 
     def _admit_and_translate(self, kind: Kind, extra_caveats: tuple[str, ...]) -> _ItemDraft:
         # The claims that a simulation has created for this manifest count against quotas too.

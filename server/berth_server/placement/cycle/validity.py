@@ -310,14 +310,10 @@ def _cause_of_rejection(reader: Reader, reservation: Reservation, cycle: Cycle, 
         return _cause_of_crowding(reader, reservation, cycle.item, lost_supply)
 
     # No other item is to blame. A loss of supply is the cause only if the rejection is about that, unlike a taint.
-    is_short_of_supply = plugin == DYNAMIC_RESOURCES or _has_too_little_of_a_resource(cycle, row, code)
+    is_short_of_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
     if lost_supply and is_short_of_supply:
         return lost_supply
     return End.REJECTED
-
-
-def _has_too_little_of_a_resource(cycle: Cycle, row: int, code: int) -> bool:
-    return bool(cycle.lacks(row, code))
 
 
 def _cause_of_crowding(reader: Reader, reservation: Reservation, item: Item, lost_supply: End | None) -> End:

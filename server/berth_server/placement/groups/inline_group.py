@@ -224,8 +224,8 @@ class DraftObjects:
         """Return the group that the new and the stored members declare together, as the cluster would have it."""
         state = self._reader.state
         existing = state.groups.named(POD_GROUP, namespace, name)
-        if existing is not None and _is_of_workload_api(existing):
-            return None  # the members join that PodGroup, so there is nothing to derive
+        if existing is not None and not existing.is_declared_gang:
+            return None  # the members join that PodGroup of the Workload API, so there is nothing to derive
 
         new_members = [item for item in self.members.values() if item.group == name]
         stored_members = [state.items[uid] for uid in state.groups.linked(existing)] if existing else []
@@ -237,11 +237,6 @@ class DraftObjects:
             raise invalid_field(f"{field}.metadata.name", f"{new.kind} {name} is given twice: rename one of them")
         uid = f"{SYNTHETIC_UID_PREFIX}{new.kind}/{new.namespace}/{name}"
         table[new.kind, name] = replace(new, name=name, uid=uid, arrival=self._now)
-
-
-def _is_of_workload_api(group: Group) -> bool:
-    """Whether a group is an object of the Workload API. Only a derived group has a `source`, such as Berth's label."""
-    return not group.is_declared_gang
 
 
 def _decode_group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:

@@ -182,7 +182,7 @@ class GroupEntries:
     # --- requests of other components -------------------------------------------------------------------------------
 
     def retry_now(self, uid: str) -> None:
-        """Activate the entry of a tree, and end its backoff."""
+        """Activate the entry of a tree or an item, and end its backoff."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def take_changed_trees(self) -> set[str]:
