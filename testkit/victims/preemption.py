@@ -62,7 +62,7 @@ class World:
             pod = self.pod(namespace, name)
             return Leaf(name, 1, (pod,)), pod.priority
         root = self.state.groups.named(kind, namespace, name)
-        return assemble(self.state, root, takes_part=lambda _: True, is_gated=lambda _: False).tree, root.priority
+        return assemble(self.state, root, takes_part=lambda _: True).tree, root.priority
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)

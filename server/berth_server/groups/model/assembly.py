@@ -105,15 +105,14 @@ def refusal_of(group: Group) -> str:
 
 
 def assemble(
-    state: ClusterState, root: Group, *, takes_part: Predicate, is_gated: Predicate, member: str = ""
+    state: ClusterState, root: Group, *, takes_part: Predicate, member: str = ""
 ) -> ReadyTree | IncompleteTree | InvalidTree:
     """Build the tree below `root` from the current state, in one step.
 
-    `takes_part` checks that an unscheduled member can be placed now, and `is_gated` checks for scheduling gates. If
-    executions overlap, the tree is built for the execution of the member with the UID `member`, or else for the
-    execution tried first.
+    `takes_part` checks that an unscheduled member can be placed now. If executions overlap, the tree is built for the
+    execution of the member with the UID `member`, or else for the execution tried first.
     """
-    roster = Roster(state, takes_part=takes_part, is_gated=is_gated, member=member)
+    roster = Roster(state, takes_part=takes_part, member=member)
     roster.add(members_below(state, root))
     return assemble_from(state, root, roster)
 
@@ -268,8 +267,8 @@ class Roster:
     tree.
     """
 
-    def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
-        """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
+    def __init__(self, state: ClusterState, *, takes_part: Predicate, member: str = "") -> None:
+        """`takes_part` checks that an unscheduled member can be placed now.
 
         `member` is the UID of a member. If executions overlap, the tree is built for the execution of that member, or
         else for the execution that is tried first.
@@ -277,7 +276,6 @@ class Roster:
         self._state = state
         self._member_uid = member
         self._takes_part = takes_part
-        self._is_gated = is_gated
         self.groups: defaultdict[str | None, _Members] = defaultdict(_Members)
         """The members by the name of their PodGroup."""
         self.aside: list[Item] = []
@@ -299,7 +297,7 @@ class Roster:
             elif seat is not None:
                 members.live.append(item)
                 members.seats.append(seat)
-            elif self._is_gated(item):
+            elif item.gates:
                 self.aside.append(item)
                 self.gated.append(item)
             elif self._takes_part(item):

@@ -173,7 +173,7 @@ class Trees:
     def _live_members_by_execution(self, group: Group) -> list[Sequence[Item]]:
         """Return, for each execution in a PodGroup, the members that have not ended and are not being deleted."""
         state = self._reader.state
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
+        roster = Roster(state, takes_part=self._takes_part)
         roster.add(state.groups.linked(group))
         return [wave.live for wave in roster.waves(group)]  # each execution has one wave
 
@@ -235,7 +235,7 @@ class Trees:
         """
         state = self._reader.state
         root = self._find_current_root(found)
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
+        roster = Roster(state, takes_part=self._takes_part, member=member_uid)
         if not isinstance(root, Group):
             return root
         for chunk in chunks(members_below(state, root)):
@@ -272,7 +272,7 @@ class Trees:
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root
-        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
+        return assemble(state, root, takes_part=self._takes_part, member=member_uid)
 
     def _takes_part(self, item: Item) -> bool:
         """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
@@ -281,9 +281,6 @@ class Trees:
         if kind.eligibility.lasting_ineligibility(item) is not None:
             return False  # it cannot be scheduled until it changes
         return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
-
-    def _is_gated(self, item: Item) -> bool:
-        return bool(item.gates)
 
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
         """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -46,7 +47,9 @@ def assembled(
     root = root_of(state, group)
     if isinstance(root, IncompleteTree | InvalidTree):
         return root
-    return assemble(state, root, takes_part=lambda each: each.name != out, is_gated=lambda each: each.name == gated)
+    for each in [each for each in state.items.values() if each.name == gated]:
+        state.put_item(replace(each, spec=SimpleNamespace(gates=["example.com/gate"])))
+    return assemble(state, root, takes_part=lambda each: each.name != out)
 
 
 def member(name: str, group: str = "g", *, priority: int = 0, arrival: int = 0, on: str = "") -> Item:
@@ -251,6 +254,6 @@ def test_a_deep_tree_seen_from_above(*, is_last_empty: bool) -> None:
     state = world(*composites, pod_group("g", 1, parent="c0") if is_last_empty else leaf, pod)
     root = state.groups.named("CompositePodGroup", "ns", "c0")
     assert root is not None
-    found = assemble(state, root, takes_part=lambda _: True, is_gated=lambda _: False)
+    found = assemble(state, root, takes_part=lambda _: True)
     fault = "it is on level 5, but a tree has at most 5 levels, and the last is for PodGroups"
     assert found == InvalidTree(f"CompositePodGroup ns/c4: {fault}")

@@ -51,7 +51,7 @@ def running(names, owner="", **fields):
 
 
 def assembled(group, *things, member=""):
-    return assemble(world(group, *things), group, takes_part=bool, is_gated=lambda _: False, member=member)
+    return assemble(world(group, *things), group, takes_part=bool, member=member)
 
 
 WITH_HEAD = gang_group(3, source=VOLCANO, tasks=(("head", 1),))
