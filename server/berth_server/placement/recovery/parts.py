@@ -6,10 +6,9 @@ from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.recovery.conflicts import ConflictReporter
 from berth_server.placement.recovery.failing_pods import FailingPods
-from berth_server.placement.recovery.group_sweep import GroupSweeper
 from berth_server.placement.recovery.partial import PartialGroups
 from berth_server.placement.recovery.rescue import Rescuer
-from berth_server.placement.recovery.sweep import Sweeper
+from berth_server.placement.recovery.sweep import GroupSweeper, Sweeper
 from berth_server.placement.writes.parts import WriteParts
 
 
