@@ -13,17 +13,19 @@ from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.engine import Choice, Engine
-from berth_server.framework.extension_points import FEASIBLE, Codes
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes
 from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import not_judged_reason
 from berth_server.framework.score_overrides import choose_final_row
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.objects.candidate import POD
 from berth_server.objects.eligibility import (
     AlreadyAssigned,
     Ineligible,
@@ -38,6 +40,8 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import group_not_found, not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
 from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
+from berth_server.state.reservations import Reservations
+from berth_server.state.trial import Trial
 from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"
@@ -203,6 +207,45 @@ class Evaluation:
         if self._choice is None:
             self._choice = engine.decide(self.cycle)
         return self._choice
+
+
+class AttemptEvaluation(Evaluation):
+    """An evaluation whose choice avoids the targets that a caller holds, because the Run's bind would wait for them.
+
+    Plan, Filter, Score and Reserve all use it for an item that a driver has popped.
+    """
+
+    __slots__ = ("_reservations", "_row")
+
+    def __init__(self, reader: Reader, cycle: Cycle, engine: Engine, reservations: Reservations) -> None:
+        super().__init__(reader, cycle, engine=engine)
+        self._reservations = reservations
+        self._row: int | None = None
+
+    @property
+    @override
+    def row(self) -> int:
+        """The best row where a Run needs no held target, or `best_row` if there is none."""
+        if self._row is None:
+            self._row = self._avoid_held_targets(self.best_row)
+        return self._row
+
+    def _avoid_held_targets(self, best_row: int) -> int:
+        item = self.item
+        cycle = self.cycle
+        if best_row == NO_ROW or item.kind == POD or self.kind.eligibility.is_independent(item):
+            return best_row
+        held = self._reservations.of_callers()
+        if all(each.candidate.uid != cycle.view.columns.uids[best_row] for each in held.values()):
+            return best_row
+
+        without_held = self.reader.new_cycle(item, cycle.profile.name, Trial(self.reader.state, without=held))
+        codes = without_held.filter()
+        if codes[best_row] == FEASIBLE:
+            return best_row
+        best_first = self.ranked.rows[self.ranked.order()]
+        rows = best_first[codes[best_first] == FEASIBLE]
+        return choose_final_row(cycle, int(rows[0]), np.sort(rows)) if len(rows) else best_row
 
 
 def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
