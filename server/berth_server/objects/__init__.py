@@ -52,7 +52,7 @@ Values that two layers share:
 
 Helpers:
 
-- `frozen`: the bases of records. `sensitive` marks the fields that a redacted dump hides.
+- `frozen`: the bases of records, and the marks for the fields that a redacted dump hides.
 - `clock`: the injected clock. `virtual_time` has one that jumps from timer to timer.
 - `steps`: lets a long computation yield to the event loop.
 - `tasks`: keeps track of background tasks.

@@ -11,8 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from berth_server.objects.frozen import Frozen, read_only
-from berth_server.objects.sensitive import OMITTED, PSEUDONYM
+from berth_server.objects.frozen import OMITTED, PSEUDONYM, Frozen, read_only
 
 REFUSED: Final = "FailedCreate"
 """The reason that a controller reports when the API server refuses to create its items, as Kubernetes spells it."""

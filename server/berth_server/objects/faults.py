@@ -11,8 +11,7 @@ from typing import Final
 
 import msgspec
 
-from berth_server.objects.frozen import read_only
-from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.frozen import PSEUDONYM, read_only
 from berth_server.objects.truncation import truncate
 
 _MESSAGE_BYTES: Final = 1024

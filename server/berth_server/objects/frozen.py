@@ -2,6 +2,8 @@
 
 Python compiles six methods for each frozen dataclass, and hundreds of them would take a third of a short command's
 time. A msgspec struct compiles nothing, and its instances are faster to build and to compare.
+
+A field that a redacted dump must not show has a mark: `labels: dict = field(metadata=PSEUDONYM)`.
 """
 
 from dataclasses import Field, dataclass, field, fields, make_dataclass
@@ -70,3 +72,12 @@ def read_only(cls: type[T]) -> type[T]:
     It is for the immutable records that cannot be `Frozen`, because they need options of `dataclasses.field`.
     """
     return dataclass(slots=True, unsafe_hash=True)(cls)
+
+
+PSEUDONYM: Final = {"redact": "pseudonym"}
+"""Every string in the field is replaced with a pseudonym, and equal strings get the same pseudonym.
+
+Scheduling decisions may therefore only compare these strings for equality.
+"""
+OMITTED: Final = {"redact": "omitted"}
+"""The field is left out. It must have a default, and no decision may read it."""

@@ -7,8 +7,7 @@ another project's PodGroup. Each such group stands for one gang execution (see `
 from dataclasses import field
 from typing import Any, Final
 
-from berth_server.objects.frozen import Frozen, read_only
-from berth_server.objects.sensitive import OMITTED
+from berth_server.objects.frozen import OMITTED, Frozen, read_only
 
 POD_GROUP: Final = "PodGroup"
 COMPOSITE_POD_GROUP: Final = "CompositePodGroup"

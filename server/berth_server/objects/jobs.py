@@ -12,10 +12,9 @@ from dataclasses import field, replace
 from enum import Enum
 from typing import Final
 
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import OMITTED, PSEUDONYM, read_only
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 WORKFLOW_RUN: Final = "WorkflowRun"
 FINAL_PHASES: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled", "Skipped"})

@@ -10,8 +10,7 @@ from typing import Any, Final
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
-from berth_server.objects.frozen import Frozen, read_only
-from berth_server.objects.sensitive import OMITTED
+from berth_server.objects.frozen import OMITTED, Frozen, read_only
 
 RelatedKey = tuple[str, str, str, str]
 """(kind of the affected items, the object's own kind, namespace, name)."""

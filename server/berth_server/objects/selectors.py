@@ -13,8 +13,7 @@ from functools import lru_cache
 from typing import Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults, shown
-from berth_server.objects.frozen import Frozen, read_only
-from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 
 
 class Operator(StrEnum):

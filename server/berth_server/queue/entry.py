@@ -8,9 +8,8 @@ from enum import Enum, IntEnum
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 from berth_server.objects.item import Requests
-from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40

@@ -14,10 +14,9 @@ from dataclasses import field
 from operator import attrgetter
 from typing import ClassVar, Final
 
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import PSEUDONYM, read_only
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
-from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.objects.workload import revision_name
 
 REFUSAL: Final = "RefusedPlace"

@@ -21,9 +21,8 @@ from typing import Final
 
 from berth_server.objects.assumptions import Assumptions, ReservedDevice
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.frozen import Frozen
+from berth_server.objects.frozen import OMITTED, Frozen
 from berth_server.objects.item import Item
-from berth_server.objects.sensitive import OMITTED
 
 EXTENDER: Final = "extender"
 """The owner of the reservations for other schedulers' items, which the HTTP extender binds."""

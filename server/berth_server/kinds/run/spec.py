@@ -17,11 +17,10 @@ from berth.durations import parse_duration
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
 from berth_server.kinds.run.objects import REASONS_OF_LOST_POD, RUNS, TOPOLOGY_KEY, RunSpec
 from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
-from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_REQUEST, parse_quantity
 from berth_server.objects.selectors import Selector, compile_selector
-from berth_server.objects.sensitive import PSEUDONYM
 
 DEFAULT_BACKOFF_SECONDS: Final = 1.0
 

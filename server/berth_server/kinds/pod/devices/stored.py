@@ -38,10 +38,9 @@ from berth_server.kinds.pod.devices.objects import (
     SliceSpec,
 )
 from berth_server.objects.candidate import NODES
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import OMITTED, read_only
 from berth_server.objects.related import DEVICE_CLASS, Related
 from berth_server.objects.resources import ObjectMeta, Resource
-from berth_server.objects.sensitive import OMITTED
 
 EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 _ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"

@@ -12,8 +12,7 @@ from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import INLINE_DISKS, PersistentVolumeSpec, Volume
-from berth_server.objects.frozen import Frozen, read_only
-from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 
 ZONE: Final = "topology.kubernetes.io/zone"
 REGION: Final = "topology.kubernetes.io/region"

@@ -17,9 +17,8 @@ from berth_server.kinds.pod.model.requests import TALLIED, is_counted, parse_res
 from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import NODES, Candidate
 from berth_server.objects.faults import Fault, Faults
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import OMITTED, PSEUDONYM, read_only
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 _MAX_IMAGE_BYTES: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""

@@ -41,11 +41,10 @@ from berth_server.kinds.pod.model.requests import (
     whole_units,
 )
 from berth_server.objects.faults import Faults
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import OMITTED, read_only
 from berth_server.objects.item import Requests
 from berth_server.objects.json_values import at
 from berth_server.objects.quantity import MAX_REQUEST
-from berth_server.objects.sensitive import OMITTED
 
 INFEASIBLE: Final = "Infeasible"
 """The reason of the condition PodResizePending if the kubelet will never grant the resize."""

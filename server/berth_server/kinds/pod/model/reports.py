@@ -11,8 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.objects.clock import SECOND
-from berth_server.objects.frozen import read_only
-from berth_server.objects.sensitive import OMITTED
+from berth_server.objects.frozen import OMITTED, read_only
 from berth_server.objects.timestamps import micros
 
 _MAX_MESSAGE_LENGTH: Final = 500

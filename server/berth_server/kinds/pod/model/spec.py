@@ -16,10 +16,9 @@ from berth_server.kinds.pod.model.pod_selectors import Controller
 from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.model.taints import Toleration
 from berth_server.objects.faults import Fault
-from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 from berth_server.objects.group import ClaimEntry
 from berth_server.objects.item import Item, Requests
-from berth_server.objects.sensitive import PSEUDONYM
 
 DEFAULT_SCHEDULER: Final = "default-scheduler"
 

@@ -12,10 +12,9 @@ from berth_server.kinds.pod.model.objects import CSINode, PersistentVolume, Pers
 from berth_server.kinds.pod.model.reports import Stall
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.objects import CSIDriver, StorageClass
-from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.frozen import PSEUDONYM, Frozen, read_only
 from berth_server.objects.related import Referring
 from berth_server.objects.selectors import EVERYTHING, Selector
-from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.state.view import View
 
 CLAIM: Final = PersistentVolumeClaim.kind
