@@ -13,7 +13,7 @@ from berth_server.framework.profile import Profile
 from berth_server.groups.model.boost import boost_of
 from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.cycle.shared_nodes import SharedNodeCounter
+from berth_server.placement.cycle.other_schedulers import SharedNodeCounter
 from berth_server.placement.service import PlacementService
 from berth_server.queue.entry import GroupBoost
 from berth_server.state.reservation_records import State

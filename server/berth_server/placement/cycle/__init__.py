@@ -15,8 +15,7 @@ What can hold back an item that fits:
 
 - `left_to_callers`: the item is labelled for a controller to place.
 - `caller_limits`: the caller already holds too much.
-- `other_schedulers`: another scheduler may be binding to the same capacity. `shared_nodes` counts the candidates that
-  both use.
+- `other_schedulers`: another scheduler may be binding to the same capacity. It also counts the Nodes that both use.
 - `warm_ups`: its device selectors take long to evaluate.
 
 Checking a reservation again, at a renewal or a bind:

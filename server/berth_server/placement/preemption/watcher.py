@@ -11,7 +11,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
-from berth_server.placement.cycle.shared_nodes import is_foreign
+from berth_server.placement.cycle.other_schedulers import is_foreign
 from berth_server.placement.preemption.actuator import Actuator
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.limits import EvictionLimits
