@@ -24,11 +24,15 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.cached_totals import CachedTotals, filter_and_score_all_rows
+from berth_server.framework.cached_totals import (
+    CachedTotals,
+    filter_and_score_all_rows,
+    fixed_filter_codes,
+    merge_codes,
+)
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import CycleState, assemble, guarded, prepare_some
 from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, Plugin, PluginError, Prepared
-from berth_server.framework.merged_codes import fixed_filter_codes, merge_codes
 from berth_server.framework.profile import Profile
 from berth_server.framework.steering import best_of_totals
 from berth_server.objects.frozen import Mutable
