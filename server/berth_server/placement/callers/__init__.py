@@ -7,8 +7,7 @@ Getting a reservation:
 
 - `wait_for_reservation`: WaitForReservation, which waits in the queue.
 - `wait_subjects`: looks up the item or tree of such a call, and its reservations.
-- `turns`: keeps a caller's position in the queue between two such calls.
-- `release`: ends a turn together with its reservations.
+- `turns`: keeps a caller's position in the queue between two such calls, until it is served or releases it.
 - `new_claims`: waits for the claims of a Pod that was just created.
 - `outcomes`: what Plan, ReserveGroup and BindGroup do in addition for a caller.
 

@@ -7,11 +7,10 @@ from berth_server.placement.callers.new_claims import ClaimCreationWaiter
 from berth_server.placement.callers.outcomes import CallerOutcomes
 from berth_server.placement.callers.recheck_marks import RecheckMarks
 from berth_server.placement.callers.records import ReservationRecords
-from berth_server.placement.callers.release import CallerRelease
 from berth_server.placement.callers.renewal import Renewer
 from berth_server.placement.callers.restore import ReservationRestorer
 from berth_server.placement.callers.transfer import Transfers
-from berth_server.placement.callers.turns import Turns
+from berth_server.placement.callers.turns import CallerRelease, Turns
 from berth_server.placement.callers.wait_for_reservation import WaitForReservationHandler
 from berth_server.placement.callers.wait_subjects import WaitSubjects
 from berth_server.placement.context.parts import ContextParts

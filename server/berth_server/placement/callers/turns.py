@@ -18,11 +18,13 @@ whom to expect. `wait_for_reservation` handles the calls themselves.
 from collections.abc import Sequence
 from typing import Final
 
+from berth_server.api.requests import ExistingItem, ReleaseGroupRequest, ReleaseRequest
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.writes import shows_rejection
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.stored_texts import says_no_caller
 from berth_server.placement.callers.restore import RETURN_SECONDS
+from berth_server.placement.callers.wait_subjects import WaitSubjects
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
@@ -273,3 +275,62 @@ class Turns:
         groups = list(self._trees.below(root)) if root else []
         label_values = placers_of([*groups, *self._waiting_items(uid)])
         return bool(label_values)
+
+
+class CallerRelease:
+    """Implements ReleaseGroup, and the part of Release that concerns the turn.
+
+    A caller that cancels its WaitForReservation cannot know whether a reservation was made at the last moment. So
+    Release by item and ReleaseGroup end both: the caller's turn in the queue, and its reservations.
+    """
+
+    def __init__(self, context: ContextParts, holds: GroupHolds, subjects: WaitSubjects, turns: Turns) -> None:
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._waiters = context.reader.waiters
+        self._trees = Trees(context.reader)
+        self._holds = holds
+        self._subjects = subjects
+        self._turns = turns
+
+    async def give_up_item(self, request: ReleaseRequest, item_ref: ExistingItem) -> str:
+        """End the owner's turn for an item. Return the ID of the owner's reservation for it, or "" if it has none."""
+        item = self._reader.state.items.get(item_ref.uid)
+        if item is None:
+            return ""
+
+        turn = self._waiters.get(item.uid)
+        if turn is not None and turn.owner == UNKNOWN_OWNER and request.authorize:
+            # A new leader does not know whose turn this is. So check the caller's rights in the namespace instead.
+            await request.authorize(item.namespace)
+        self._end_own_turn(item.uid, request.owner)
+
+        reservation = self._reservations.of_item(item.uid)
+        if reservation is None or reservation.owner != request.owner:
+            return ""
+        return reservation.id
+
+    async def release_group(self, request: ReleaseGroupRequest) -> int:
+        """End the owner's turn and hold for a tree, and return the number of released reservations.
+
+        If gang executions overlap in one PodGroup, only the execution of the member that the request names is affected.
+        """
+        group = await self._trees.find(request.what, request.read)
+        root = self._trees.root(group)
+        if root is None:
+            return 0
+
+        named_member = self._trees.member(request.what)
+        turn = self._waiters.get(root.uid)
+        if turn is not None and not self._subjects.is_for_other_execution(turn, named_member):
+            self._end_own_turn(root.uid, request.owner)
+
+        # `of_others` is the right to release the hold of any owner.
+        required_owner = None if request.of_others else request.owner
+        return self._holds.release(root, required_owner, named_member)
+
+    def _end_own_turn(self, uid: str, owner: str) -> None:
+        turn = self._waiters.get(uid)
+        if turn is not None and may_be_turn_of(turn, owner):
+            self._turns.end(uid)
+            turn.time_out()  # the cancellation of its call may arrive later
