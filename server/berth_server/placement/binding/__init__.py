@@ -5,7 +5,6 @@ The bind:
 - `binder`: binds one item. Start here.
 - `group_binder`: binds the members of a tree of groups.
 - `assign`: the write itself, and how to learn whether it was applied.
-- `awaited_targets`: keeps the place of a Run that must not be bound before the Run that it requires.
 - `wait_times`: measures how long the item has waited.
 - `parts`: builds the objects of this package.
 
@@ -18,7 +17,7 @@ Volumes and devices, which must be ready before the bind:
 
 After a failed bind:
 
-- `retries`: keeps the item's place for a few retries.
+- `retries`: keeps the item's place for a few retries, and that of a Run that must wait for the Run that it requires.
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
 - `brake`: pauses a workload whose binds keep failing or hanging.
 - `failure_records`: counts such binds by item, by workload, by namespace and by kind.
