@@ -15,7 +15,7 @@ from berth_server.framework.cycle import Ranked
 from berth_server.groups.algorithm import greedy
 from berth_server.groups.algorithm import scores as scores_module
 from berth_server.groups.model import faults
-from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
+from berth_server.groups.status import INITIALLY_SCHEDULED
 from berth_server.kinds.pod.eligibility import Ownership
 from testkit.cluster.api import JSON
 from testkit.groups.group_objects import stage

@@ -25,14 +25,15 @@ from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.relatives import all_below, leaf_of_member, leaves_below, topmost_group_of
 from berth_server.groups.model.seats import is_dropping_out
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
-from berth_server.groups.status.conditions import (
+from berth_server.groups.status import (
     INITIALLY_SCHEDULED,
     LOST,
     SCHEDULED_IN_V1ALPHA2,
+    GroupFailure,
     conditions_of_invalid_tree,
+    failures,
     wanted_conditions,
 )
-from berth_server.groups.status.failures import GroupFailure, failures
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group

@@ -9,7 +9,7 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from berth_server.groups.status.conditions import EVENTS, INVALID, LOST
+from berth_server.groups.status import EVENTS, INVALID, LOST
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from berth_server.groups.status.conditions import (
+from berth_server.groups.status import (
     INITIALLY_SCHEDULED,
     MIN_COUNT_SATISFIED,
     SCHEDULED_IN_V1ALPHA2,
+    GroupFailure,
     wanted_conditions,
 )
-from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from testkit.builders import Json, runtime_pod
 from testkit.groups.group_objects import composite, member_run, pod_group, stage

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import Composite, Leaf
-from berth_server.groups.status.failures import SCHEDULER_ERROR, UNSCHEDULABLE, GroupFailure, failures
+from berth_server.groups.status import SCHEDULER_ERROR, UNSCHEDULABLE, GroupFailure, failures
 
 DRIVER, WORKERS, SPARE = (Leaf(name, 1, uid=name) for name in ("driver", "workers", "spare"))
 TEAM = Composite("team", 2, (DRIVER, WORKERS), uid="team")

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.paging import ListQuery
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.status.conditions import MIN_COUNT_SATISFIED
+from berth_server.groups.status import MIN_COUNT_SATISFIED
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.conditions import read_conditions
