@@ -121,7 +121,7 @@ def make_kinds_keep_plugin_metadata(config: Config, kinds: Sequence[Kind]) -> No
     for profile in config.profiles:
         plugins += _load_custom_plugins(profile, kinds)
     for kind in kinds:
-        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
+        kind.decoding.kept = KeptMetadata([plugin.reads for plugin in plugins if kind.name in plugin.kinds])
 
 
 def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:

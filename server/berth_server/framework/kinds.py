@@ -23,7 +23,8 @@ class Kinds:
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
         self._by_name = {kind.name: kind for kind in kinds}
-        self.followed = merged([*_resources_followed_by(kinds), *beside])
+        of_kinds = [followed for kind in kinds for followed in kind.decoding.follows]
+        self.followed = merged([*of_kinds, *beside])
         """The resources to watch, by their Kubernetes kind. One that several kinds follow has a single entry."""
         self.decoder = Decoder(followed.struct for followed in self.followed.values())
         """Decodes the JSON of each followed resource into that resource's struct."""
@@ -50,8 +51,3 @@ class Kinds:
     def followers(self, resource: str) -> Sequence[tuple[Kind, Role]]:
         """Return each kind that watches a resource, with the role that the resource has for that kind."""
         return self._followers[resource]
-
-
-def _resources_followed_by(kinds: Sequence[Kind]) -> Iterator[Followed]:
-    for kind in kinds:
-        yield from kind.decoding.follows

@@ -4,7 +4,7 @@ Translation drops annotations. If a custom plugin declares in its `Reads` that i
 this module puts that annotation back.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -20,26 +20,14 @@ T = TypeVar("T")
 class KeptMetadata:
     """The labels, annotations and names that the custom plugins of one kind read, in all profiles."""
 
-    def __init__(self, reads: Iterable[Reads] = ()) -> None:
+    def __init__(self, reads: Sequence[Reads] = ()) -> None:
         """`reads` has the declaration of each custom plugin."""
-        item_labels: set[str] = set()
-        item_annotations: set[str] = set()
-        candidate_annotations: set[str] = set()
-        self._reads_name = False
-        self._reads_created = False
-        for declared in reads:
-            item_labels.update(declared.item_labels)
-            item_annotations.update(declared.item_annotations)
-            candidate_annotations.update(declared.candidate_annotations)
-            if declared.item_name:
-                self._reads_name = True
-            if declared.item_created:
-                self._reads_created = True
-
-        self._item_labels = sorted(item_labels)
-        self._item_annotations = sorted(item_annotations)
-        self._candidate_annotations = sorted(candidate_annotations)
-        self._reads_items = bool(item_labels or item_annotations or self._reads_name or self._reads_created)
+        self._item_labels = sorted({key for declared in reads for key in declared.item_labels})
+        self._item_annotations = sorted({key for declared in reads for key in declared.item_annotations})
+        self._candidate_annotations = sorted({key for declared in reads for key in declared.candidate_annotations})
+        self._reads_name = any(declared.item_name for declared in reads)
+        self._reads_created = any(declared.item_created for declared in reads)
+        self._reads_items = bool(self._item_labels or self._item_annotations or self._reads_name or self._reads_created)
 
     def added_to(self, seen: T, resource: Resource) -> T | Item | Candidate:
         """Return `seen`, the translation of `resource`, with the annotations that plugins read."""

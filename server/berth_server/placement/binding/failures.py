@@ -60,11 +60,7 @@ def status_of(error: KubeError) -> str:
 
 def _find_culprit(error_text: str) -> str:
     """Return Berth's words for the webhook, policy or right that an error names, or "" if it names none."""
-    matches = []
-    for pattern in _CULPRITS:
-        match = re.search(pattern, error_text)
-        if match is not None:
-            matches.append(match)
+    matches = [match for pattern in _CULPRITS if (match := re.search(pattern, error_text))]
     if not matches:
         return ""
 
