@@ -31,7 +31,7 @@ def signature_of_tree(reader: Reader, topmost: Group, waiting: Sequence[Item]) -
     """Return the signature of the tree below `topmost`, or None if it must be tried separately. Raises PluginError."""
     if not _can_share_result(reader, topmost, waiting):
         return None
-    if _have_different_specs(waiting):
+    if any(item.spec != waiting[0].spec for item in waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
 
     subtree = _subtree_signature(reader, topmost, MemberLikeness(Trees(reader).context(""), waiting))
@@ -56,10 +56,6 @@ def _member_count(reader: Reader, group: Group) -> int:
     if group.kind == POD_GROUP:
         return reader.state.groups.size(group) + most_done(reader.state, group)
     return sum(_member_count(reader, child) for child in reader.state.groups.children(group))
-
-
-def _have_different_specs(members: Sequence[Item]) -> bool:
-    return any(item.spec != members[0].spec for item in members)
 
 
 def _subtree_signature(reader: Reader, group: Group, likeness: MemberLikeness) -> _SubtreeSignature:
