@@ -17,7 +17,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.placement.cycle.validity import fingerprint_of
 from berth_server.placement.groups.holds import GroupHolds
-from berth_server.placement.preemption.evicted_priority import evicted_priority
+from berth_server.placement.preemption.ongoing import evicted_priority
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.placement.status.reporter import PendingStatusReporter

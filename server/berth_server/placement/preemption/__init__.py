@@ -36,7 +36,6 @@ Evicting:
 Also:
 
 - `resizes`: preemption for a running Pod that wants to grow.
-- `evicted_priority`: the highest priority that was evicted for an item, which limits a transfer of its place.
 - `parts`: builds these objects.
 
 A single item counts as a group of one member. An *intruder* is another scheduler's Pod that takes, or would take, a
