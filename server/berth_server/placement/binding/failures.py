@@ -10,12 +10,7 @@ from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Final
 
-from berth_server.api.ports import (
-    KubeError,
-    NotFoundError,
-    OutcomeUnknownError,
-    RefusedError,
-)
+from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason
@@ -65,11 +60,7 @@ def status_of(error: KubeError) -> str:
 
 def _find_culprit(error_text: str) -> str:
     """Return Berth's words for the webhook, policy or right that an error names, or "" if it names none."""
-    matches = []
-    for pattern in _CULPRITS:
-        match = re.search(pattern, error_text)
-        if match is not None:
-            matches.append(match)
+    matches = [match for pattern in _CULPRITS if (match := re.search(pattern, error_text))]
     if not matches:
         return ""
 

@@ -33,7 +33,7 @@ from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import PLACED_BY, Item, is_waiting
 from berth_server.objects.workload import owner_of
-from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.reader import Reader, not_found
 from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -111,20 +111,13 @@ class Trees:
             return execution
 
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
-        metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:
             has_existed = bool(ref.uid)
             if not has_existed:
                 self._require_workload_api()  # the group may be missing only because Berth does not watch PodGroups
-            message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
-            raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
+            raise not_found(ref, uid=None)
         if ref.uid and ref.uid != group.uid:
-            raise PlacementError(
-                Reason.STALE_ITEM,
-                f"{group.title} was recreated: it has uid {group.uid} now, not {ref.uid}. Look it up again.",
-                metadata={**metadata, "uid": group.uid, "asked_uid": ref.uid},
-                retry_after=0.0,
-            )
+            raise not_found(ref, group.uid)
         return group
 
     def member_uid(self, what: GroupRef | ExistingItem) -> str:
@@ -180,7 +173,7 @@ class Trees:
     def _live_members_by_execution(self, group: Group) -> list[Sequence[Item]]:
         """Return, for each execution in a PodGroup, the members that have not ended and are not being deleted."""
         state = self._reader.state
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
+        roster = Roster(state, takes_part=self._takes_part)
         roster.add(state.groups.linked(group))
         return [wave.live for wave in roster.waves(group)]  # each execution has one wave
 
@@ -242,7 +235,7 @@ class Trees:
         """
         state = self._reader.state
         root = self._find_current_root(found)
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
+        roster = Roster(state, takes_part=self._takes_part, member=member_uid)
         if not isinstance(root, Group):
             return root
         for chunk in chunks(members_below(state, root)):
@@ -279,7 +272,7 @@ class Trees:
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root
-        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
+        return assemble(state, root, takes_part=self._takes_part, member=member_uid)
 
     def _takes_part(self, item: Item) -> bool:
         """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
@@ -288,9 +281,6 @@ class Trees:
         if kind.eligibility.lasting_ineligibility(item) is not None:
             return False  # it cannot be scheduled until it changes
         return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
-
-    def _is_gated(self, item: Item) -> bool:
-        return bool(item.gates)
 
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
         """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""
