@@ -7,13 +7,7 @@ without that toleration would say that the Pod fits on no GPU Node.
 from typing import Any
 
 from berth.amounts import is_extended
-from berth.application.values import (
-    JSON,
-    TEMPLATES,
-    mapping,
-    put,
-    sequence,
-)
+from berth.application.values import JSON, TEMPLATES, mapping, put, sequence
 
 
 def tolerate_extended_resources(manifest: JSON) -> Any:

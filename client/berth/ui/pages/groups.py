@@ -23,11 +23,7 @@ from berth.ui.pages.page import Page, Query, first
 from berth.ui.rendering import object_url
 from berth.ui.source import Source
 from berth.v1 import group_service_pb2 as pb
-from berth.v1.inspection_service_pb2 import (
-    GROUP_STATE_PENDING,
-    GROUP_STATE_UNSCHEDULABLE,
-    GroupSummary,
-)
+from berth.v1.inspection_service_pb2 import GROUP_STATE_PENDING, GROUP_STATE_UNSCHEDULABLE, GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
