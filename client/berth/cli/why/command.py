@@ -16,6 +16,7 @@ from berth.cli.connection.scope import ANY as WILDCARD
 from berth.cli.connection.scope import WHOLE_CLUSTER
 from berth.cli.connection.session import Session
 from berth.cli.failures import CliError, CommandLineError, ServerError
+from berth.cli.output.lines import join_paragraphs
 from berth.cli.output.printing import print_data, print_lines, to_json_dict
 from berth.cli.why import subjects
 
@@ -223,11 +224,7 @@ def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":
     from berth.cli.why.explanation_parts import Explanation  # noqa: PLC0415 - imports gRPC
     from berth.cli.wording.verdicts import first_negative  # noqa: PLC0415 - imports gRPC
 
-    lines: list[str] = []
-    for position, explanation in enumerate(explanations):
-        if position > 0:
-            lines.append("")
-        lines += explanation.lines
+    lines = join_paragraphs(explanation.lines for explanation in explanations)
     verdict = first_negative(explanation.verdict for explanation in explanations)
     data = {"items": [explanation.data for explanation in explanations], "verdict": to_json_dict(verdict)}
     return Explanation(lines, data, verdict)
