@@ -146,14 +146,12 @@ class ObjectExplainer:
 
     def _topics_of(self, argument: Argument) -> Sequence[str]:
         """Return what an argument asks about, such as "Pod" for a Deployment. A bare name does not show that."""
-        kind, name = argument
+        kind, _name = argument
         if kind == options.ANY_KIND:
             return ()
         if subjects.is_workload(argument) and kind != "Workload":  # only the groups show what belongs to a Workload
             return ("Run",) if kind == "WorkflowRun" else ("Pod",)
-        if options.is_group(argument) or kind == "Workload":
-            return topics_needed_for(argument)  # the list of groups, and what it takes to place their members
-        return topics_needed_for(self.session.item_ref(kind, name))  # "Pod" or "Run"
+        return topics_needed_for(argument)  # "Pod", "Run", or the list of groups and what places their members
 
     async def _explain_several(
         self, client: "Client", arguments: Sequence[Argument]
