@@ -1,5 +1,6 @@
 """The table columns of `berth get`. This module formats API messages and prints nothing."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -60,14 +61,9 @@ def enum_name(enum: Any, value: int) -> str:
     """
     if value not in enum.values():
         return str(value)
-    prefix = _upper_snake_case(enum.DESCRIPTOR.name)
+    prefix = re.sub(r"(?<=.)(?=[A-Z])", "_", enum.DESCRIPTOR.name).upper()
     name: str = enum.Name(value)
     return name.removeprefix(f"{prefix}_")
-
-
-def _upper_snake_case(camel_case: str) -> str:
-    with_underscores = "".join(f"_{char}" if char.isupper() else char for char in camel_case)
-    return with_underscores.strip("_").upper()
 
 
 def _pending_state_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
@@ -149,10 +145,6 @@ def free(row: "inspection_pb.CandidateSummary", resource: str) -> int:
     return 0 if amounts is None or row.closed else max(amounts.capacity - amounts.used, 0)
 
 
-def _availability_cell(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
-    return status(row)
-
-
 def _backlog_cell(text_of: Callable[["inspection_pb.RuntimeBacklog"], object]) -> Cell:
     """A caller who may not see the backlog must not read that nothing waits."""
     return lambda row, _: str(text_of(row.backlog)) if row.HasField("backlog") else "?"
@@ -165,10 +157,6 @@ def _blocked_count(backlog: "inspection_pb.RuntimeBacklog") -> int:
 def _message_cell(row: Any, _now: datetime) -> str:
     """Return the item's message, or else the reason why its spec is invalid or unsupported."""
     return row.message or str(row.fault)
-
-
-def _item_cell(row: Any, _now: datetime) -> str:
-    return _item_name(row)
 
 
 def _item_name(row: Any) -> str:
@@ -262,7 +250,7 @@ CANDIDATES: Final = (
     Column.of("NAMESPACE", "namespace"),
     Column.of("NAME", "candidate.name"),
     Column.of("RUNTIME", "runtime"),
-    Column("STATUS", _availability_cell),
+    Column("STATUS", lambda row, _: status(row)),
     Column.of("NODE", "node", wide=True),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
@@ -280,14 +268,14 @@ RUNTIMES: Final = (
 )
 NODES: Final = (
     Column.of("NAME", "candidate.name"),
-    Column("STATUS", _availability_cell),
+    Column("STATUS", lambda row, _: status(row)),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
     Column("TAINTS", lambda row, _: ", ".join(row.taints)),
 )
 RESERVATIONS: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", _item_cell),
+    Column("ITEM", lambda row, _: _item_name(row)),
     Column.of("CANDIDATE", "candidate.name"),
     Column("STATE", _reservation_state_cell),
     # A server times reservations by its running clock, even when `--as-of` has fixed `now`. If `now` were a day ago,
@@ -300,7 +288,7 @@ RESERVATIONS: Final = (
 )
 PENDING: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", _item_cell),
+    Column("ITEM", lambda row, _: _item_name(row)),
     Column("STATE", _pending_state_cell),
     Column("POSITION", _position_cell, ticks=True),
     Column("ATTEMPTS", _attempts_cell),
