@@ -18,7 +18,7 @@ from berth.cli.connection.session import Session, now
 from berth.cli.failures import CliError
 from berth.cli.get import columns
 from berth.cli.get.columns import Column, table_of
-from berth.cli.output.printing import print_data, print_lines, print_record, print_table, to_json_dict
+from berth.cli.output.printing import print_data, print_line, print_lines, print_record, to_json_dict
 from berth.cli.output.table import RollingTable, Table
 from berth.no_driver import NO_DRIVER, NO_DRIVER_NOTE
 
@@ -240,12 +240,15 @@ async def _fetch_rows(client: "Client", selection: _RowSelection) -> tuple[list[
 
 
 def _print_as_table(selection: _RowSelection, rows: list[Any], moment: datetime, *, wide: bool, headers: bool) -> None:
-    if selection.names and not rows:
-        return  # the error about the missing names says enough
     listable = _LISTABLES[selection.resource]
+    if not rows:
+        if not selection.names:  # otherwise the error about the missing names says enough
+            where = _in_namespace(selection) if "namespace" in listable.selectable_by else ""
+            print_line(f"No {selection.resource} found{where}.", err=True)  # as kubectl does
+        return
+
     table = columns.table_of(listable.columns, rows, moment, wide=wide, namespaces=not selection.namespace)
-    where = _in_namespace(selection) if "namespace" in listable.selectable_by else ""
-    print_table(table, f"No {selection.resource} found{where}.", headers=headers)
+    print_lines(table.lines(headers=headers))
     if selection.resource == "runtimes" and headers and any(row.backlog.blocked for row in rows):
         lacks_driver = any(NO_DRIVER in row.backlog.blocked for row in rows)
         click.echo(f"note: {NO_DRIVER_NOTE}" if lacks_driver else _ON_BLOCKED_RUNS, err=True)

@@ -1,4 +1,4 @@
-"""Prints responses as JSON, YAML, lines or tables. Field names follow the API's JSON mapping."""
+"""Prints responses as JSON, YAML or lines. Field names follow the API's JSON mapping."""
 
 import json
 import re
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.cli.output.table import Table, printable
+from berth.cli.output.table import printable
 from berth.cli.output.terminal import ColouredText
 
 if TYPE_CHECKING:
@@ -74,11 +74,3 @@ def print_lines(lines: Iterable[str]) -> None:
     """Print lines."""
     for line in lines:
         print_line(line)
-
-
-def print_table(table: Table, nothing: str, *, headers: bool = True) -> None:
-    """Print a table. If it has no rows, print `nothing` on standard error instead, as kubectl does."""
-    if table.rows:
-        print_lines(table.lines(headers=headers))
-    else:
-        print_line(nothing, err=True)
