@@ -1,7 +1,7 @@
 """`berth explain`: the output of `berth why`, followed by each plugin's result for each candidate."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -67,35 +67,25 @@ def explain(
     asked = OneItem.of(session, item, files, kinds_file)
     _, name = item or ("", "")  # a manifest has no name on the command line
 
-    printer: _ExplainPrinter | _HtmlPrinter
     if html:
         printer = _HtmlPrinter(asked, name, profile, limit)
+        asked.ask(printer.call, printer.show, profile, exit_code=exit_code, strict=strict)
+        return
+
+    async def call(client: "Client", subject: "Item") -> "inspection_pb.ExplainResponse":
+        return await client.explain(subject, matrix_rows=limit, profile=profile)
+
+    show = partial(_print_response, name=name, namespace=session.settings.namespace, output_format=output_format)
+    asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
+
+
+def _print_response(answer: "inspection_pb.ExplainResponse", name: str, namespace: str, output_format: str) -> None:
+    if output_format in ("json", "yaml"):
+        print_data(to_json_dict(answer), output_format)
     else:
-        printer = _ExplainPrinter(asked, name, profile, limit, output_format)
-    asked.ask(printer.call, printer.show, profile, exit_code=exit_code, strict=strict)
-
-
-@dataclass(frozen=True, slots=True)
-class _ExplainPrinter:
-    """Calls Explain, and prints the response as tables, JSON or YAML."""
-
-    asked: OneItem
-    name: str
-    profile: str
-    limit: int
-    output_format: str
-
-    async def call(self, client: "Client", item: "Item") -> "inspection_pb.ExplainResponse":
-        return await client.explain(item, matrix_rows=self.limit, profile=self.profile)
-
-    def show(self, answer: "inspection_pb.ExplainResponse") -> None:
-        if self.output_format in ("json", "yaml"):
-            print_data(to_json_dict(answer), self.output_format)
-        else:
-            why_lines = paragraph(answer, name=self.name, namespace=self.asked.session.settings.namespace)
-            table_lines = _tables(answer, wide=self.output_format == "wide")
-            print_lines([*why_lines, *table_lines])
-        _note_hidden_results(answer)
+        print_lines(paragraph(answer, name=name, namespace=namespace))
+        print_lines(_tables(answer, wide=output_format == "wide"))
+    _note_hidden_results(answer)
 
 
 class _HtmlPrinter:
