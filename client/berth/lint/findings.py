@@ -72,8 +72,8 @@ Format: TypeAlias = Literal["text", "json", "github"]
 _COLOURS: Final = {"error": "\x1b[31m", "warning": "\x1b[33m"}  # red and yellow
 _END_COLOUR: Final = "\x1b[0m"
 # What GitHub requires to be escaped in the message of a workflow command, and in its properties.
-_ESCAPES: Final = {"%": "%25", "\r": "%0D", "\n": "%0A"}
-_ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
+_ESCAPES: Final = str.maketrans({"%": "%25", "\r": "%0D", "\n": "%0A"})
+_ESCAPES_IN_PROPERTIES: Final = _ESCAPES | str.maketrans({":": "%3A", ",": "%2C"})
 
 
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
@@ -101,10 +101,10 @@ def line_for_github(finding: Finding) -> str:
     assignments = []
     for name, value in properties.items():
         if value:
-            assignments.append(f"{name}={_escaped(str(value), _ESCAPES_IN_PROPERTIES)}")
+            assignments.append(f"{name}={str(value).translate(_ESCAPES_IN_PROPERTIES)}")
 
     message = _join_non_empty(finding.label, finding.field, finding.message)
-    return f"::{finding.severity} {','.join(assignments)}::{_escaped(message, _ESCAPES)}"
+    return f"::{finding.severity} {','.join(assignments)}::{message.translate(_ESCAPES)}"
 
 
 def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
@@ -128,7 +128,3 @@ def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
         "skipped": dict(sorted(summary.skipped.items())),
     }
     yield json.dumps({"findings": shown, "summary": counts}, indent=2)
-
-
-def _escaped(text: str, escapes: dict[str, str]) -> str:
-    return "".join(escapes.get(char, char) for char in text)
