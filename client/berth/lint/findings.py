@@ -5,7 +5,7 @@ They are shown as text, JSON or GitHub workflow commands. Except in JSON, each f
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeAlias
 
@@ -107,8 +107,8 @@ def line_for_github(finding: Finding) -> str:
     return f"::{finding.severity} {','.join(assignments)}::{message.translate(_ESCAPES)}"
 
 
-def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
-    """Yield one JSON object with `findings` and `summary`. The summary is read after the findings are consumed."""
+def json_report(findings: Iterable[Finding], summary: Summary) -> str:
+    """Return one JSON object with `findings` and `summary`. The summary is read after the findings are consumed."""
     shown: list[dict[str, Any]] = [
         {
             "file": finding.source,
@@ -127,4 +127,4 @@ def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
         "unreadable": summary.unreadable,
         "skipped": dict(sorted(summary.skipped.items())),
     }
-    yield json.dumps({"findings": shown, "summary": counts}, indent=2)
+    return json.dumps({"findings": shown, "summary": counts}, indent=2)
