@@ -18,7 +18,9 @@ from typing import Final, NamedTuple
 
 from berth.amounts import rounded, side_by_side
 from berth.v1 import resources_pb2 as pb
+from berth.v1.group_service_pb2 import DomainResult
 from berth.v1.inspection_service_pb2 import CandidateSummary
+from berth.v1.simulation_pb2 import SimulationResult
 
 # A map is grouped by the key of a Node label, or by one of these. A label key cannot contain parentheses.
 POOL = "(runtime)"
@@ -275,6 +277,15 @@ def _format_amount(kind: str, resource: str, value: int) -> str:
     if kind == "Pod" and resource == "cpu" and value > 1000:
         return f"{value / 1000:.3f}".rstrip("0").removesuffix(".")
     return rounded(kind, resource, value)
+
+
+def first_lacking_resource(results: Iterable[DomainResult | SimulationResult]) -> str:
+    """Return the first resource that an item lacks, or "", which selects the map's default resource."""
+    for result in results:
+        for reason in result.diagnosis.reasons:
+            if reason.lacks:
+                return reason.lacks[0].resource
+    return ""
 
 
 def _default_resource(inventory: Inventory) -> str:

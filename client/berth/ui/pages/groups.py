@@ -15,7 +15,7 @@ from berth.cli.get import columns
 from berth.cli.why.explanation import explain_subject
 from berth.cli.wording import group_text
 from berth.errors import InvalidArgumentError
-from berth.ui.cluster_map import Inventory, Map, map_of
+from berth.ui.cluster_map import Inventory, Map, first_lacking_resource, map_of
 from berth.ui.labels import node_labels
 from berth.ui.outline import outline
 from berth.ui.pages.cluster import read_inventory
@@ -162,7 +162,7 @@ def _group_to_map(plan: pb.PlanGroupResponse, named: group_lookup.Named) -> pb.G
 
 def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse, group: pb.GroupResult) -> Map | None:
     """Return a map of the group's most promising domains, or None if the inventory has none of them."""
-    layout = map_of(inventory, resource=_first_lacking_resource(group), by=group.topology_key)
+    layout = map_of(inventory, resource=first_lacking_resource(group.domains), by=group.topology_key)
     domains_by_value = {domain.value: domain for domain in layout.domains}
     promising_values = dict.fromkeys(result.value for result in _most_promising_domains(group))
     promising_domains = [domains_by_value[value] for value in promising_values if value in domains_by_value]
@@ -174,15 +174,6 @@ def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse, group: pb.Group
         new_members = [member for member in group_text.members_of(plan) if not member.scheduled]
         layout.mark_placements(Counter(member.candidate.name for member in new_members))
     return layout
-
-
-def _first_lacking_resource(group: pb.GroupResult) -> str:
-    """Return the first resource that a member lacks, or "", which selects the map's default resource."""
-    for domain in group.domains:
-        for reason in domain.diagnosis.reasons:
-            if reason.lacks:
-                return reason.lacks[0].resource
-    return ""
 
 
 def _most_promising_domains(group: pb.GroupResult) -> list[pb.DomainResult]:

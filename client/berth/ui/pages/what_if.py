@@ -26,7 +26,7 @@ from berth.cli.simulate.scenario import MAX_ADDED, Scenario
 from berth.cli.simulate.simulation_report import SimulationReport
 from berth.cli.simulate.simulation_sums import is_runs
 from berth.errors import BerthError, InvalidArgumentError, NotFoundError, PermissionDeniedError
-from berth.ui.cluster_map import Domain, Map, Tile, map_of
+from berth.ui.cluster_map import Domain, Map, Tile, first_lacking_resource, map_of
 from berth.ui.outline import outline
 from berth.ui.pages.cluster import inventory_of
 from berth.ui.pages.page import Page, Query
@@ -306,7 +306,7 @@ async def maps_of_simulation(source: Source, report: SimulationReport, drained_n
         reading = await inventory_of(source, pool.kind, pool.namespace)
         if not reading.value.candidates:
             continue
-        layout = map_of(reading.value, resource=_first_lacking_resource(results), by=_first_topology_key(results))
+        layout = map_of(reading.value, resource=first_lacking_resource(results), by=_first_topology_key(results))
 
         if pool == _NODES:
             _mark_drained_nodes(layout, drained_nodes)
@@ -332,15 +332,6 @@ def _pool_of(result: SimulationResult) -> _MappedPool:
     if not is_runs(result):
         return _NODES
     return _MappedPool("Run", result.group.root.namespace or result.namespace)
-
-
-def _first_lacking_resource(results: list[SimulationResult]) -> str:
-    """Return the first resource that an item lacks, or "", which selects the map's default resource."""
-    for result in results:
-        for reason in result.diagnosis.reasons:
-            if reason.lacks:
-                return reason.lacks[0].resource
-    return ""
 
 
 def _first_topology_key(results: list[SimulationResult]) -> str:
