@@ -33,7 +33,7 @@ _SPEC: Final = re.compile(
     r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?"  # `=2`
     r"(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"  # `:cpu=8,memory=64Gi`
 )
-_AUTO_COUNT: Final = 0
+AUTO_COUNT: Final = 0
 """Stands for `=auto`: as many as it takes for everything to fit."""
 _ONE_CANDIDATE: Final = "node/NAME or candidate/NAME"
 
@@ -50,7 +50,7 @@ class CandidateSpec:
     @property
     def is_auto(self) -> bool:
         """Whether the simulation must search for the count."""
-        return self.count == _AUTO_COUNT
+        return self.count == AUTO_COUNT
 
 
 def added(value: str) -> CandidateSpec:
@@ -108,7 +108,7 @@ def _parse_spec(
 def _parse_count(count: str | None) -> int:
     if count is None:
         return 1
-    return _AUTO_COUNT if count == "auto" else int(count)
+    return AUTO_COUNT if count == "auto" else int(count)
 
 
 def _parse_capacity(capacity: str | None) -> dict[str, str]:

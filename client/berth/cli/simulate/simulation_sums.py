@@ -80,7 +80,8 @@ def _sum_of_steps(steps: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
     total.existing = sum(step.existing for step in steps)
 
     del total.placements[:]
-    total.placements.extend(_sum_of_placements(steps))
+    for name, count in sorted(items_by_candidate(steps).items()):
+        total.placements.add(candidate=name, count=count)
 
     previews = [step.preemption for step in steps if step.preemption.victim_count or step.preemption.awaited_count]
     if len(previews) == 1:
@@ -90,12 +91,12 @@ def _sum_of_steps(steps: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
     return total
 
 
-def _sum_of_placements(steps: Sequence[pb.SimulationResult]) -> list[pb.CandidateCount]:
-    """Return how many items the steps place on each candidate, in the order of the candidates' names."""
+def items_by_candidate(steps: Sequence[pb.SimulationResult]) -> Counter[str]:
+    """Return how many items the steps place on each candidate."""
     counts = Counter[str]()
     for step in steps:
         counts.update({placement.candidate: placement.count for placement in step.placements})
-    return [pb.CandidateCount(candidate=name, count=count) for name, count in sorted(counts.items())]
+    return counts
 
 
 def caveats_of(result: pb.SimulationResult) -> list[str]:

@@ -10,7 +10,6 @@ import os
 import re
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections import Counter
 from dataclasses import replace
 from io import BytesIO
 from typing import Any, Final, NamedTuple
@@ -21,10 +20,10 @@ from berth.cli.arguments.inputs import default_kinds
 from berth.cli.arguments.lookup import watched_kinds
 from berth.cli.failures import CliError, ServerError, skip_if_unavailable
 from berth.cli.output.table import abridged_list
-from berth.cli.simulate.cluster_changes import CandidateSpec
+from berth.cli.simulate.cluster_changes import AUTO_COUNT, CandidateSpec
 from berth.cli.simulate.scenario import MAX_ADDED, Scenario
 from berth.cli.simulate.simulation_report import SimulationReport
-from berth.cli.simulate.simulation_sums import is_runs
+from berth.cli.simulate.simulation_sums import is_runs, items_by_candidate
 from berth.errors import BerthError, InvalidArgumentError, NotFoundError, PermissionDeniedError
 from berth.ui.cluster_map import Domain, Map, Tile, first_lacking_resource, map_of
 from berth.ui.outline import outline
@@ -45,8 +44,6 @@ _LABELS: Final = {
     r"changes(\[\d+\]\.drain[\w.]*)?:": "Drain Nodes:",
 }
 """The form's label for each field of the request that an error of the server can name."""
-_AS_MANY_AS_NEEDED: Final = 0
-"""The count of new Nodes with which a simulation finds the number itself."""
 _EXAMPLE: Final = """\
 apiVersion: apps/v1
 kind: Deployment
@@ -276,7 +273,7 @@ def _nodes_to_add(form: Query) -> list[CandidateSpec]:
     if count == "0" or not (count or form["like"]):
         return []
     if count == "auto":
-        return [_node(form["like"], _AS_MANY_AS_NEEDED)]
+        return [_node(form["like"], AUTO_COUNT)]
     if not re.fullmatch(r"[1-9][0-9]{0,3}", count) or int(count) > MAX_ADDED:
         raise CliError(f"Add Nodes: write a number up to {MAX_ADDED}, or auto, to say how many copies to add.")
     return [_node(form["like"], int(count))]
@@ -311,7 +308,7 @@ async def maps_of_simulation(source: Source, report: SimulationReport, drained_n
         if pool == _NODES:
             _mark_drained_nodes(layout, drained_nodes)
             _add_new_nodes(layout, report)
-        layout.mark_placements(_count_items_by_candidate(results))
+        layout.mark_placements(items_by_candidate(results))
         layout.domains.sort(key=_is_unchanged)  # the domains in which something changes come first
         maps.append(layout)
     return maps
@@ -363,13 +360,6 @@ def _empty_copies(original: Tile, count: int) -> list[Tile]:
         Tile(f"{original.name}-new-{number}", namespace="", capacity=original.capacity, used=0, change="new")
         for number in range(1, count + 1)
     ]
-
-
-def _count_items_by_candidate(results: list[SimulationResult]) -> Counter[str]:
-    item_counts = Counter[str]()
-    for result in results:
-        item_counts.update({placement.candidate: placement.count for placement in result.placements})
-    return item_counts
 
 
 def _is_unchanged(domain: Domain) -> bool:
