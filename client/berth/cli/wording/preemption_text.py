@@ -86,7 +86,6 @@ def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:
 def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreemptionResponse:
     """Add up the evictions of several steps of a simulation. A budget counts from the step that first breaks it."""
     total = pb.PreviewPreemptionResponse(outcome=pb.PREEMPTION_OUTCOME_FITS)
-    budgets_by_name: dict[tuple[str, str], pb.BrokenBudget] = {}
     for answer in answers:
         total.victims.extend(answer.victims)
         total.victim_count += answer.victim_count
@@ -95,7 +94,7 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
         total.stopped_gangs.extend(answer.stopped_gangs)
         total.stopped_gang_count += answer.stopped_gang_count
         _add_failing_jobs(total, answer)
-        _add_broken_budgets(total, answer, budgets_by_name)
+        _add_broken_budgets(total, answer)
 
     if total.victim_count or total.awaited_count:
         total.outcome = pb.PREEMPTION_OUTCOME_EVICTS if total.victim_count else pb.PREEMPTION_OUTCOME_WAITS
@@ -115,23 +114,17 @@ def _add_failing_jobs(total: pb.PreviewPreemptionResponse, answer: pb.PreviewPre
             total.failing_jobs.append(job)
 
 
-def _add_broken_budgets(
-    total: pb.PreviewPreemptionResponse,
-    answer: pb.PreviewPreemptionResponse,
-    budgets_by_name: dict[tuple[str, str], pb.BrokenBudget],
-) -> None:
-    """Add the broken budgets of one step to `total`. `budgets_by_name` indexes the budgets that `total` has so far."""
-    repeated_count = 0
+def _add_broken_budgets(total: pb.PreviewPreemptionResponse, answer: pb.PreviewPreemptionResponse) -> None:
+    """Add the broken budgets of one step to `total`."""
+    earlier_budgets = {(budget.namespace, budget.name): budget for budget in total.broken_budgets}
+    total.broken_budget_count += answer.broken_budget_count
+    total.budget_violations += answer.budget_violations
     for budget in answer.broken_budgets:
-        key = (budget.namespace, budget.name)
-        if key in budgets_by_name:
-            budgets_by_name[key].evictions += budget.evictions
-            repeated_count += 1
+        if earlier := earlier_budgets.get((budget.namespace, budget.name)):
+            earlier.evictions += budget.evictions
+            total.broken_budget_count -= 1
         else:
             total.broken_budgets.append(budget)
-            budgets_by_name[key] = total.broken_budgets[-1]  # protobuf has appended a copy
-    total.broken_budget_count += answer.broken_budget_count - repeated_count
-    total.budget_violations += answer.budget_violations
 
 
 def _victim_section(title: str, victims: Sequence[pb.Victim], count: int) -> list[str]:
