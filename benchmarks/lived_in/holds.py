@@ -16,7 +16,8 @@ from benchmarks.lived_in.leader import update_statuses
 from benchmarks.peers.schedulers import cpu_seconds
 from benchmarks.real_cluster.live import on_api_server
 from benchmarks.support.measure import Figure
-from berth.client.holding import Held, HeldItem
+from berth.client.holding import Held
+from berth.client.item_grant import ItemGrant
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import Json
@@ -51,7 +52,8 @@ async def _measure(cluster: Cluster) -> list[Figure]:
             await _score(clients[0], pods[HOLDS:])  # builds the indexes
             idle_cores, idle_score = await _cores(pid, api, world), await _score(clients[0], pods[HOLDS:])
             held = [
-                HeldItem(client, None, "", "", ref_of(pod), None) for pod, client in zip(pods[:HOLDS], cycle(clients))
+                Held(client, ItemGrant(client, None, "", "", ref_of(pod), None), None)
+                for pod, client in zip(pods[:HOLDS], cycle(clients))
             ]
             for hold in held:
                 await hold.acquire()
