@@ -101,7 +101,7 @@ class GroupCalls(Transport):
                 break  # the deadline leaves no time, or the client is closed
 
             try:
-                response = await self._call_until(lambda stubs: stubs.groups.BindGroup, request, until)
+                response = await self._send(lambda stubs: stubs.groups.BindGroup, request, until)
             except BerthError as error:
                 if self._is_worth_repeating(error):
                     continue
