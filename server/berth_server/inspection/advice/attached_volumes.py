@@ -74,9 +74,6 @@ def _users_of_volume(pod: Item, use: VolumeUse, state: ClusterState) -> Iterator
     view = state.view(pod)
     users_per_node = view.having(use, pod.namespace)
     for row in np.flatnonzero(users_per_node).tolist():
-        for uid in state.occupancy.ledger.items_on(view.columns.uids[row]):
-            other = state.items.get(uid)
-            if other is None or other.stage is not Stage.ACTIVE:
-                continue
-            if other.namespace == pod.namespace and use in volumes_of(other):
+        for other in state.items_placed_on(view.columns.uids[row]):
+            if other.stage is Stage.ACTIVE and other.namespace == pod.namespace and use in volumes_of(other):
                 yield other

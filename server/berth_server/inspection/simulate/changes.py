@@ -81,7 +81,7 @@ class Editor:
     async def _add(self, change: Add) -> None:
         """Add copies of a candidate, such as `n1-new-1` and `n1-new-2`, and note the DaemonSet items that they need."""
         model = self._model_for(change)
-        daemons = [item for item in self._items_on(model) if item.is_daemon and not item.terminating]
+        daemons = [item for item in self._fork.items_placed_on(model.uid) if item.is_daemon and not item.terminating]
         self.added.append(Added(model.name, change.count, len(daemons)))
         new_uids = await self._add_copies(model, change)
         self.added_uids += new_uids
@@ -166,11 +166,7 @@ class Editor:
         self._cordon(candidate)
         self.drained_names.add(candidate.name)
         self.drained_uids.append(candidate.uid)
-        self.items_to_evict += [item for item in self._items_on(candidate) if not item.is_daemon]
-
-    def _items_on(self, candidate: Candidate) -> list[Item]:
-        items = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
-        return [item for item in items if item is not None]
+        self.items_to_evict += [item for item in self._fork.items_placed_on(candidate.uid) if not item.is_daemon]
 
     def _resized(self, candidate: Candidate, change: Add | Resize) -> Candidate:
         """Return the candidate with the quantities that the change names. Its other resources stay."""

@@ -37,11 +37,10 @@ class LostWork:
 
     def _items_on(self, candidate_uid: str) -> Iterator[Item]:
         """Yield the assigned items that neither a user nor another change of the request has ended."""
-        for uid in self._state.occupancy.ledger.items_on(candidate_uid):
-            item = self._state.items.get(uid)
-            if item is None or not item.uses_capacity:
+        for item in self._state.items_placed_on(candidate_uid):
+            if not item.uses_capacity:
                 continue  # the ledger also has reservations
-            if not (item.cancelled or item.terminating or uid in self._fork.removed):
+            if not (item.cancelled or item.terminating or item.uid in self._fork.removed):
                 yield item
 
     def _add(self, casualty: DrainLoss, candidate: Candidate) -> None:

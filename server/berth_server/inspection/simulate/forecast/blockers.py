@@ -351,9 +351,9 @@ def _rounded_size(node: Candidate, pod: Item) -> tuple[object, ...]:
 def _capacity_beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
     """Return the Node's capacity less the requests of its DaemonSet Pods, which a new Node would run too."""
     free = Counter(node.capacity)
-    for uid in fork.occupancy.ledger.items_on(node.uid):
-        if uid in fork.items and fork.items[uid].is_daemon:
-            free -= Counter(dict(fork.items[uid].requests))
+    for item in fork.items_placed_on(node.uid):
+        if item.is_daemon:
+            free -= Counter(dict(item.requests))
     return dict(free)
 
 
