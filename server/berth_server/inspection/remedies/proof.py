@@ -105,9 +105,7 @@ class PendingProver(Frozen):
         """Return the name of each pending item's candidate after the change, or None if the items would not fit."""
         if _changes_cluster(proposal):
             return await self._place_on_fork(proposal)
-        return await self._place_on_live_state(proposal)
 
-    async def _place_on_live_state(self, proposal: Proposal) -> list[str] | None:
         self.effort.spend(self._work_of_trial())
         return await place_on_trial(self.reader, self.pending_set, proposal, self.read.profile, self.pause)
 
