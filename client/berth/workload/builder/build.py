@@ -3,6 +3,8 @@
 An item (`WorkloadItem`) is one part of the controller's workload, such as its workers, and becomes one template.
 """
 
+from msgspec.structs import replace
+
 from berth.workload.builder.compile import compile_tree
 from berth.workload.builder.errors import BuilderError
 from berth.workload.builder.item import WorkloadItem
@@ -142,8 +144,4 @@ def _with_controller(spec: WorkloadSpec, owner: OwnerReference) -> WorkloadSpec:
     if "/" in group:
         raise BuilderError(f"the owner's apiVersion {owner.api_version!r} is not valid")
     reference = TypedLocalObjectReference(api_group=group, kind=owner.kind, name=owner.name)
-    return WorkloadSpec(
-        controller_ref=reference,
-        pod_group_templates=spec.pod_group_templates,
-        composite_pod_group_templates=spec.composite_pod_group_templates,
-    )
+    return replace(spec, controller_ref=reference)
