@@ -15,7 +15,7 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 T = TypeVar("T")
 Named = tuple[str, str]
 """A kind and name from the command line. `group/NAME` means a PodGroup if one exists, else a CompositePodGroup."""
-_REQUEST_BUILDERS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
+REQUEST_BUILDERS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
     "PodGroup": pod_group,
     "CompositePodGroup": composite_pod_group,
 }
@@ -35,7 +35,7 @@ async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequ
     _, name = what
     for kind in _possible_kinds(what):
         try:
-            return await ask(_REQUEST_BUILDERS[kind](name, namespace=session.settings.namespace))
+            return await ask(REQUEST_BUILDERS[kind](name, namespace=session.settings.namespace))
         except BerthError as error:
             if error.reason != "UNKNOWN_ITEM":
                 raise
@@ -57,8 +57,8 @@ def _possible_kinds(named: Named) -> list[str]:
     """Return the kinds of group that a name can mean, in the order in which they are tried."""
     given_kind, _ = named
     if given_kind == ANY_GROUP:
-        return list(_REQUEST_BUILDERS)
-    return [given_kind] if given_kind in _REQUEST_BUILDERS else []
+        return list(REQUEST_BUILDERS)
+    return [given_kind] if given_kind in REQUEST_BUILDERS else []
 
 
 def _unknown_group_error(session: Session, named: Named) -> ServerError:

@@ -14,9 +14,9 @@ from typing import Final
 
 import click
 
-from berth import items, whatif
+from berth import whatif
 from berth.cli.arguments import options
-from berth.cli.arguments.group_lookup import Named, look_up
+from berth.cli.arguments.group_lookup import REQUEST_BUILDERS, Named, look_up
 from berth.cli.arguments.lookup import is_name_of_node
 from berth.cli.arguments.options import ANY_GROUP, ANY_KIND
 from berth.cli.connection.session import Session
@@ -24,8 +24,6 @@ from berth.client import Client
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.resources_pb2 import Item
-
-_GROUP_REFERENCES: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
 
 _SPEC: Final = re.compile(
     r"(?:(?P<kind_without_name>pod|candidate|node)s"  # `nodes`
@@ -185,6 +183,6 @@ async def resolve_name(client: Client, session: Session, named: Named) -> Item |
     if kind == ANY_GROUP:
         group = await look_up(client, session, named)
         kind = group.kind
-    if kind in _GROUP_REFERENCES:
-        return _GROUP_REFERENCES[kind](name, namespace=session.settings.namespace)
+    if kind in REQUEST_BUILDERS:
+        return REQUEST_BUILDERS[kind](name, namespace=session.settings.namespace)
     return session.item_ref(kind, name)
