@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from berth.manifests.documents import Document
 from berth.manifests.faults import shown
-from berth.manifests.locations import Path
+from berth.manifests.locations import Path, value_at
 
 
 class Object(Struct, frozen=True):
@@ -28,16 +28,13 @@ class Object(Struct, frozen=True):
     @property
     def kind(self) -> str:
         """The object's kind, or "" if it has none."""
-        kind = self.body.get("kind") if isinstance(self.body, dict) else None
+        kind = value_at(self.body, "kind")
         return kind if isinstance(kind, str) else ""
 
     @property
     def name(self) -> str:
         """The object's name or generateName, or "" if it has neither."""
-        metadata = self.body.get("metadata") if isinstance(self.body, dict) else None
-        if not isinstance(metadata, dict):
-            return ""
-        name = metadata.get("name") or metadata.get("generateName")
+        name = value_at(self.body, "metadata", "name") or value_at(self.body, "metadata", "generateName")
         return name if isinstance(name, str) else ""
 
     @property
@@ -74,9 +71,7 @@ def objects(document: Document) -> Iterator[Object]:
 
 
 def _is_list(candidate: Object) -> bool:
-    if not isinstance(candidate.body, dict):
-        return False
-    return isinstance(candidate.body.get("items"), list) and candidate.kind != ""
+    return isinstance(value_at(candidate.body, "items"), list) and candidate.kind != ""
 
 
 def _items_of(parent: Object) -> list[Object]:
