@@ -61,6 +61,4 @@ def nearest(word: str, words: Iterable[str]) -> str | None:
     """
     most_edits = 2 if len(word) > 4 else 1
     close_words = sorted(known for known in words if distance(word, known) <= most_edits)
-    if not close_words:
-        return None
-    return min(close_words, key=lambda known: distance(word, known))
+    return min(close_words, key=lambda known: distance(word, known), default=None)
