@@ -159,6 +159,10 @@ def _message_cell(row: Any, _now: datetime) -> str:
     return row.message or str(row.fault)
 
 
+def _item_cell(row: Any, _now: datetime) -> str:
+    return _item_name(row)
+
+
 def _item_name(row: Any) -> str:
     return f"{row.kind.lower()}/{row.item.name}"
 
@@ -275,7 +279,7 @@ NODES: Final = (
 )
 RESERVATIONS: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", lambda row, _: _item_name(row)),
+    Column("ITEM", _item_cell),
     Column.of("CANDIDATE", "candidate.name"),
     Column("STATE", _reservation_state_cell),
     # A server times reservations by its running clock, even when `--as-of` has fixed `now`. If `now` were a day ago,
@@ -288,7 +292,7 @@ RESERVATIONS: Final = (
 )
 PENDING: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", lambda row, _: _item_name(row)),
+    Column("ITEM", _item_cell),
     Column("STATE", _pending_state_cell),
     Column("POSITION", _position_cell, ticks=True),
     Column("ATTEMPTS", _attempts_cell),
