@@ -1,5 +1,6 @@
 """The table columns of `berth get`. This module formats API messages and prints nothing."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -60,14 +61,9 @@ def enum_name(enum: Any, value: int) -> str:
     """
     if value not in enum.values():
         return str(value)
-    prefix = _upper_snake_case(enum.DESCRIPTOR.name)
+    prefix = re.sub(r"(?<=.)(?=[A-Z])", "_", enum.DESCRIPTOR.name).upper()
     name: str = enum.Name(value)
     return name.removeprefix(f"{prefix}_")
-
-
-def _upper_snake_case(camel_case: str) -> str:
-    with_underscores = "".join(f"_{char}" if char.isupper() else char for char in camel_case)
-    return with_underscores.strip("_").upper()
 
 
 def _pending_state_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
@@ -147,10 +143,6 @@ def free(row: "inspection_pb.CandidateSummary", resource: str) -> int:
     """Return how much of a resource a new item can get on the candidate."""
     amounts = row.resources.get(resource)
     return 0 if amounts is None or row.closed else max(amounts.capacity - amounts.used, 0)
-
-
-def _availability_cell(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
-    return status(row)
 
 
 def _backlog_cell(text_of: Callable[["inspection_pb.RuntimeBacklog"], object]) -> Cell:
@@ -262,7 +254,7 @@ CANDIDATES: Final = (
     Column.of("NAMESPACE", "namespace"),
     Column.of("NAME", "candidate.name"),
     Column.of("RUNTIME", "runtime"),
-    Column("STATUS", _availability_cell),
+    Column("STATUS", lambda row, _: status(row)),
     Column.of("NODE", "node", wide=True),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
@@ -280,7 +272,7 @@ RUNTIMES: Final = (
 )
 NODES: Final = (
     Column.of("NAME", "candidate.name"),
-    Column("STATUS", _availability_cell),
+    Column("STATUS", lambda row, _: status(row)),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
     Column("TAINTS", lambda row, _: ", ".join(row.taints)),

@@ -14,9 +14,9 @@ from typing import Final
 
 import click
 
-from berth import items, whatif
+from berth import whatif
 from berth.cli.arguments import options
-from berth.cli.arguments.group_lookup import Named, look_up
+from berth.cli.arguments.group_lookup import REQUEST_BUILDERS, Named, look_up
 from berth.cli.arguments.lookup import is_name_of_node
 from berth.cli.arguments.options import ANY_GROUP, ANY_KIND
 from berth.cli.connection.session import Session
@@ -25,15 +25,13 @@ from berth.v1 import simulation_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.resources_pb2 import Item
 
-_GROUP_REFERENCES: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
-
 _SPEC: Final = re.compile(
     r"(?:(?P<kind_without_name>pod|candidate|node)s"  # `nodes`
     r"|(?:(?P<kind>pod|candidate|node)s?/)?(?P<name>[^=:/]+))"  # or `node/n1`, or `n1`
     r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?"  # `=2`
     r"(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"  # `:cpu=8,memory=64Gi`
 )
-_AUTO_COUNT: Final = 0
+AUTO_COUNT: Final = 0
 """Stands for `=auto`: as many as it takes for everything to fit."""
 _ONE_CANDIDATE: Final = "node/NAME or candidate/NAME"
 
@@ -50,7 +48,7 @@ class CandidateSpec:
     @property
     def is_auto(self) -> bool:
         """Whether the simulation must search for the count."""
-        return self.count == _AUTO_COUNT
+        return self.count == AUTO_COUNT
 
 
 def added(value: str) -> CandidateSpec:
@@ -108,7 +106,7 @@ def _parse_spec(
 def _parse_count(count: str | None) -> int:
     if count is None:
         return 1
-    return _AUTO_COUNT if count == "auto" else int(count)
+    return AUTO_COUNT if count == "auto" else int(count)
 
 
 def _parse_capacity(capacity: str | None) -> dict[str, str]:
@@ -185,6 +183,6 @@ async def resolve_name(client: Client, session: Session, named: Named) -> Item |
     if kind == ANY_GROUP:
         group = await look_up(client, session, named)
         kind = group.kind
-    if kind in _GROUP_REFERENCES:
-        return _GROUP_REFERENCES[kind](name, namespace=session.settings.namespace)
+    if kind in REQUEST_BUILDERS:
+        return REQUEST_BUILDERS[kind](name, namespace=session.settings.namespace)
     return session.item_ref(kind, name)

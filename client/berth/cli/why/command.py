@@ -16,6 +16,7 @@ from berth.cli.connection.scope import ANY as WILDCARD
 from berth.cli.connection.scope import WHOLE_CLUSTER
 from berth.cli.connection.session import Session
 from berth.cli.failures import CliError, CommandLineError, ServerError
+from berth.cli.output.lines import join_paragraphs
 from berth.cli.output.printing import print_data, print_lines, to_json_dict
 from berth.cli.why import subjects
 
@@ -145,14 +146,12 @@ class ObjectExplainer:
 
     def _topics_of(self, argument: Argument) -> Sequence[str]:
         """Return what an argument asks about, such as "Pod" for a Deployment. A bare name does not show that."""
-        kind, name = argument
+        kind, _name = argument
         if kind == options.ANY_KIND:
             return ()
         if subjects.is_workload(argument) and kind != "Workload":  # only the groups show what belongs to a Workload
             return ("Run",) if kind == "WorkflowRun" else ("Pod",)
-        if options.is_group(argument) or kind == "Workload":
-            return topics_needed_for(argument)  # the list of groups, and what it takes to place their members
-        return topics_needed_for(self.session.item_ref(kind, name))  # "Pod" or "Run"
+        return topics_needed_for(argument)  # "Pod", "Run", or the list of groups and what places their members
 
     async def _explain_several(
         self, client: "Client", arguments: Sequence[Argument]
@@ -223,11 +222,7 @@ def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":
     from berth.cli.why.explanation_parts import Explanation  # noqa: PLC0415 - imports gRPC
     from berth.cli.wording.verdicts import first_negative  # noqa: PLC0415 - imports gRPC
 
-    lines: list[str] = []
-    for position, explanation in enumerate(explanations):
-        if position > 0:
-            lines.append("")
-        lines += explanation.lines
+    lines = join_paragraphs(explanation.lines for explanation in explanations)
     verdict = first_negative(explanation.verdict for explanation in explanations)
     data = {"items": [explanation.data for explanation in explanations], "verdict": to_json_dict(verdict)}
     return Explanation(lines, data, verdict)
