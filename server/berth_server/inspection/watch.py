@@ -7,7 +7,7 @@ from typing import Final
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import Inspection
 from berth_server.objects.clock import Clock
-from berth_server.placement.context.timers import Notifier
+from berth_server.placement.context.notifier import Notifier
 
 HEARTBEAT_SECONDS: Final = 15.0
 BATCH_SECONDS: Final = 0.05

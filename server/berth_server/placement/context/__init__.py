@@ -28,7 +28,8 @@ The records of work:
 
 Tools:
 
-- `timers`: runs all deadlines in one task. Its `Notifier` wakes all tasks that wait for a signal.
+- `timers`: runs all deadlines in one task.
+- `notifier`: wakes all tasks that wait for a signal.
 - `parts`: builds all of the above. The other packages get its `ContextParts`.
 
 Here a *kind* is any watched type, such as Pod, Node or ResourceClaim. A kind is *absent* if Berth cannot know its

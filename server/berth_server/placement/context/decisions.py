@@ -21,7 +21,7 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.observability.tracing import Tracer
-from berth_server.placement.context.timers import Notifier
+from berth_server.placement.context.notifier import Notifier
 from berth_server.state.cluster import ClusterState
 
 CAPACITY: Final = 2048
