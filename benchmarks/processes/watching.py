@@ -22,7 +22,6 @@ import uvloop
 from benchmarks.processes.canned import PERIOD_SECONDS, PODS
 from benchmarks.support.measure import Figure
 from berth_server.kube.client.exchange import abort
-from berth_server.kube.client.sessions import READ_BUFFER_BYTES
 from berth_server.state.heartbeats import TRUST_SECONDS
 from testkit.cluster.berth import serving
 
@@ -81,7 +80,7 @@ async def _only_read(url: str) -> float:
             lines += len(chunk.split(b"\n")) - 1
 
     async with (
-        aiohttp.ClientSession(read_bufsize=READ_BUFFER_BYTES) as session,
+        aiohttp.ClientSession() as session,
         session.get(f"{url}/api/v1/pods?watch=1", ssl=False) as response,
     ):
         reading = asyncio.create_task(read(response))
