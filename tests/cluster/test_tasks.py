@@ -86,14 +86,14 @@ async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
         echo '{{"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {{"name": "kruntimes-scheduler.kruntimes.com"}}}}' | kubectl -n kruntimes-system create -f -
     """)
-    *there_and_back, uninstall, keep_for_pods = commands_of("migrating.md")
+    *there_and_back, uninstall, keep_for_pods, copy = commands_of("migrating.md")
     find_account, allow_account = commands_of("ask-from-a-pod.md")
 
     assert (await terminal.output(find_account)).split() == ["data", "kruntimes-runtimed"]
     # test_guard.py and test_runtime_scaler.py run the other commands of these two pages.
     install_scaler = commands_of("scale-a-runtime.md")[-3:]
     scaling = *commands_of("change-a-runtime.md")[-2:], *install_scaler
-    for command in (*there_and_back, allow_account, *scaling, keep_for_pods, uninstall):
+    for command in (copy, *there_and_back, allow_account, *scaling, keep_for_pods, uninstall):
         await terminal.output(command)
     assert "hello" in await terminal.output("berth get runs -A --cluster cluster.json")
 
@@ -103,7 +103,7 @@ async def test_the_switch_back_outlasts_the_next_deployment_of_kruntimes(bare_cl
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
     (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
-    _copy, _check_lease, install, stop_old, *switch_back, _keep_for_pods = commands_of("migrating.md")
+    _check_lease, install, stop_old, *switch_back, _keep_for_pods, _copy = commands_of("migrating.md")
     in_namespace = "kubectl -n kruntimes-system"
     list_pods = f"{in_namespace} get pods -o jsonpath={{..containers[*].name}}"
 
@@ -150,10 +150,10 @@ async def test_a_trial_places_runs_only_in_memory(bare_cluster_of, tmp_path):
         await api.create(run_manifest("default", "first"))
         await api.create(run_manifest("default", "second"))
         await add_pod(api, "default", "py-0", {"runs": 1})
-    (copy, _), (serve, _) = markdown.transcript(markdown.examples("tasks/migrating", "console")[0])
+    copy = commands_of("migrating.md")[-1]
 
     await terminal.output(copy)
-    with terminal.running(serve):
+    with terminal.running("berth-server serve --cluster cluster.json --show"):
         await until_prints(terminal, "berth get runs -A", "first .*Scheduled .*py-0")
         assert "second" in await terminal.output("berth why -A")
     assert await terminal.output("kubectl get runs -o jsonpath={..assignedPod}") == ""
