@@ -170,7 +170,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A team has been waiting for over five minutes, and holds less than its share of a runtime.
-          description: The labels name the team and the runtime. `berth describe runtime/NAME` shows which teams hold its slots.
+          description: The labels name the team and the runtime. `berth why -A` says what the Runs of that team wait for.
           runbook: docs/tasks/alerts.md#berthteamwaitslong
       - alert: BerthPodStaysPaused
         # In a quiet pool a pause lapses after ten minutes, and the next failure renews it.
