@@ -4,7 +4,8 @@ The plain algorithm, which defines the result:
 
 - `evaluation`: runs the greedy pass, then the search and steering if they are needed.
 - `greedy`: walks the tree, and tries each group in each topology domain.
-- `context`: gives the other files the candidates of each domain, the trial, pauses, and small shared steps.
+- `context`: gives the other files the candidates of each domain, the trial, and pauses.
+- `members`: small steps that the other files share, such as listing a member's feasible candidates.
 - `filling`: places the members of one PodGroup in one domain, one at a time.
 - `feasibility`: whether a group can still reach its minimum, and its outcome if it cannot.
 - `scores`: chooses among the domains in which a group fits.

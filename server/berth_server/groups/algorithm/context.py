@@ -21,14 +21,12 @@ import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
-from berth_server.framework.extension_points import FEASIBLE
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.framework.score_overrides import candidates_that_refused, total_last_resort_ranks
 from berth_server.framework.steering import count_avoided_taints, steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree, leaves, seats
-from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -323,36 +321,3 @@ def _split_by_label(view: View, rows: Rows, label: str) -> dict[str, Rows]:
 def _one_member_per_pool(group: Tree) -> Iterable[Item]:
     """Return one pending member for each pool that the group uses."""
     return {item.pool: item for leaf in leaves(group) for item in leaf.pending}.values()
-
-
-# --- small steps that the algorithms share ----------------------------------------------------------------------------
-
-
-def feasible_among(cycle: Cycle, rows: Rows) -> Rows:
-    """Return those of `rows` on which the cycle's item fits."""
-    feasible: Rows = rows[cycle.filter(rows) == FEASIBLE]
-    return feasible
-
-
-def uids_best_first(cycle: Cycle, feasible: Rows) -> list[str]:
-    """Return the UIDs of the candidates of the feasible rows, the highest score first."""
-    best_first = feasible[cycle.score(feasible).order()]
-    uids = cycle.view.columns.uids
-    return [uids[row] for row in best_first.tolist()]
-
-
-def choose_claims(context: PlacementContext, item: Item, candidate: str) -> Assumptions:
-    """Return the volumes and devices that the item would get on a candidate, or () if it does not fit there."""
-    cycle = context.cycle(item)
-    row = cycle.view.columns.row_of_uid.get(candidate)
-    if row is None or cycle.filter_one(row) != FEASIBLE:
-        return ()
-    return cycle.reserve(row)  # this only chooses, and changes no state
-
-
-async def place_all(context: PlacementContext, members: Sequence[Placed]) -> None:
-    """Add decided placements to the trial, with pauses in between."""
-    for chunk in chunks(members):
-        await context.pause()
-        for member in chunk:
-            context.trial.place(member.item, member.candidate, member.assumed)

@@ -17,9 +17,10 @@ from typing import Any, Final
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import NO_ROW, Codes
 from berth_server.framework.score_overrides import choose_final_row
-from berth_server.groups.algorithm.context import PlacementContext, choose_claims, feasible_among, uids_best_first
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Feasibility
 from berth_server.groups.algorithm.likeness import MemberLikeness
+from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import Placed, Region, RejectedMember
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.assumptions import Assumptions, ClaimKey

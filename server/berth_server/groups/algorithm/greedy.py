@@ -20,7 +20,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.groups.algorithm.bounds import regions_worth_trying
-from berth_server.groups.algorithm.context import CHUNK, PlacementContext, place_all
+from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.algorithm.evaluators import CountingEvaluator, DomainEvaluator, LeafInRegions, MixedEvaluator
 from berth_server.groups.algorithm.feasibility import (
     Feasibility,
@@ -34,6 +34,7 @@ from berth_server.groups.algorithm.feasibility import (
 )
 from berth_server.groups.algorithm.filling import Explain, fill_sharing, unexplained
 from berth_server.groups.algorithm.member_classes import classes_of
+from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.algorithm.scores import (
     RegionResult,
     choose_best_region,

@@ -23,8 +23,9 @@ import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.recheck import not_judged_reason, recheck
-from berth_server.groups.algorithm.context import PlacementContext, place_all
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.member_classes import MemberClasses
+from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, Placed, Region
 from berth_server.groups.model.seats import counted_seat
