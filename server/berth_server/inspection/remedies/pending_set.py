@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.groups.model.tree import Leaf, Tree, leaves, pending_members
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.rollouts import CurrentRollout
 from berth_server.objects.frozen import Frozen
@@ -50,7 +50,7 @@ class PendingSet(Frozen):
     @property
     def members(self) -> list[Item]:
         """The pending members of all groups of the tree."""
-        return [member for leaf in leaves(self.tree) for member in leaf.pending]
+        return pending_members(self.tree)
 
     @property
     def missing_count(self) -> int:

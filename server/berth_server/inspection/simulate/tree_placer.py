@@ -21,7 +21,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
-from berth_server.groups.model.tree import leaves
+from berth_server.groups.model.tree import pending_members
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.preemptor import Preemptor
@@ -159,7 +159,7 @@ class TreePlacer:
         if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
             raise invalid_field(f"{step.field}.count", f"{name.title} exists: give its copies another name")
 
-        pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        pending = pending_members(ready.tree)
         pools = sorted({item.pool for item in pending})
         members_per_copy = max(len(pending), len(draft.new_members))
         caveats = (*draft.caveats(), *self._creator.schedulers.caveats(draft.new_members))
